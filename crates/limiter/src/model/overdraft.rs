@@ -25,8 +25,6 @@ pub struct Fitting {
     pub overrides: Vec<QuotaFit>,
     /// Whether the limit's own quota passes late although it is slow.
     pub is_own_late: bool,
-    /// The values as the fingerprint has them. `None` leaves them out, like other implied ones.
-    pub stated: Option<Overdraft>,
 }
 
 /// An overdraft, and the quota that it was written for.
@@ -122,11 +120,6 @@ impl Overdraft {
     /// Whether some plan has an overdraft of its own above 0.
     pub(crate) fn has_plan_units(&self) -> bool {
         self.plans.values().any(|units| *units > 0)
-    }
-
-    /// The settings that the fingerprint covers.
-    pub(crate) fn stated(&self) -> &Self {
-        self.fitting().and_then(|it| it.stated.as_ref()).unwrap_or(self)
     }
 
     /// The leeway of a bucket with `quota`, in the limit or its override `at`. It has the overdraft

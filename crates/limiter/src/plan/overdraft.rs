@@ -30,9 +30,9 @@ impl Limit {
         overdraft.leeway(at, own, (overdraft.units(), &self.quota), quota)
     }
 
-    /// That leeway as the fingerprint has it.
+    /// That leeway without any fitted values, as the fingerprint has it.
     pub(super) fn stated_leeway(&self, at: Option<usize>) -> Leeway {
-        let Some(stated) = self.overdraft().map(Overdraft::stated) else {
+        let Some(stated) = self.overdraft() else {
             return Leeway::default();
         };
         let quota = self.quota_at(at);
@@ -85,7 +85,7 @@ impl Rule {
     }
 
     pub(super) fn stated_leeway_of_plan(&self, plan: &CustomerPlan) -> Leeway {
-        let Some(stated) = self.overdraft().map(Overdraft::stated) else {
+        let Some(stated) = self.overdraft() else {
             return Leeway::default();
         };
         let units = self.units_of_plan(stated, plan).unwrap_or((stated.units(), &self.quota));

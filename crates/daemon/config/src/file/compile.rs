@@ -3,7 +3,7 @@
 use limiter::internals::{CARRIED, RULES_MAX};
 use limiter::{Plan, Unmatched};
 
-use crate::fit::{FittedFleet, fit_limit};
+use crate::fit::fit_limit;
 use crate::syntax::error::Problems;
 use crate::table::conflicts::Conflicts;
 use crate::table::envoy::with_descriptor_limits;
@@ -16,11 +16,11 @@ const MINIMAL_FILE: &str = "there is no limit in it; a file needs one at least\n
                             [[limit]]\nname = \"per-key\"\nrate = \"10/s\"";
 
 /// Compiles this cluster's `share` of the limits, all of which were read without a problem. It fits
-/// them to the `fleet`, if there is one.
+/// them to a fleet of `fitted_hosts`, if that is given.
 pub(super) fn divide_and_compile(
     limits: &mut [ParsedLimit<'_>],
     share: Option<RegionPart>,
-    fleet: Option<FittedFleet>,
+    fitted_hosts: Option<usize>,
     unmatched: Unmatched,
     conflicts: &mut Conflicts,
     problems: &mut Problems,
@@ -30,8 +30,8 @@ pub(super) fn divide_and_compile(
     } else if let Some(share) = share {
         limits.iter_mut().for_each(|limit| limit.divide(share, problems));
     }
-    if let Some(fleet) = fleet {
-        limits.iter_mut().for_each(|limit| fit_limit(limit, fleet, share));
+    if let Some(hosts) = fitted_hosts {
+        limits.iter_mut().for_each(|limit| fit_limit(limit, hosts, share));
     }
     if problems.is_empty() { compile(limits, unmatched, conflicts, problems) } else { None }
 }

@@ -31,7 +31,7 @@ pub use self::read::{
     load, open_table, read, read_customers, read_customers_from, read_list, read_table,
 };
 use self::rules::{Surroundings, check_rules};
-use crate::fit::{FittedFleet, copy, fleet_size};
+use crate::fit::{copy, fleet_size};
 use crate::lint;
 use crate::syntax::characters::{string_warnings, syntax_cause};
 use crate::syntax::error::{ConfigErrors, LineIndex, Problems, quoted};
@@ -235,6 +235,8 @@ pub fn parse(bytes: &[u8], file: &Path, node: &HostContext) -> Result<Config, Co
 pub fn parse_written(text: &str, file: &Path, node: &HostContext) -> Result<Config, ConfigErrors> {
     // A stored recording can have this line. No setting admits the same, so the default stands in.
     let text = text.replace("\naccuracy = \"fast\"\n", "\n");
+    // A copy from release 0.9.0 can have this one, below the comment that says the same.
+    let text = text.replace("\nfit_limits = true\n", "\n");
     let top = copy::lacking_line(&text);
     parse(format!("{top}{text}\n{COPIED_LISTS}\n").as_bytes(), file, node)
 }
@@ -413,19 +415,27 @@ fn read_document(
     Some(config)
 }
 
-/// Returns the fleet to fit the limits to, unless the file with this `text` declines that.
+/// Returns the size of the fleet to fit the limits to, unless the file with this `text` declines that.
 fn read_fit_limits(
     top: &mut ConfigSection<'_, '_>,
     cluster: Option<&ClusterConfig>,
     text: &str,
     problems: &mut Problems,
-) -> Option<FittedFleet> {
+) -> Option<usize> {
     let hosts = copy::hosts(text).unwrap_or_else(|| match cluster {
         Some(cluster) => fleet_size(&cluster.member.peers, cluster.member.expect),
         None => fleet_size(&[], None),
     });
-    let written = top.take_bool("fit_limits", problems).map(toml::Spanned::into_inner);
-    written.unwrap_or(true).then_some(FittedFleet { hosts, is_stated: written.is_some() })
+    let Some(written) = top.take_bool("fit_limits", problems) else { return Some(hosts) };
+    if *written.get_ref() {
+        // That release hashes further values for this line, so its members would report other limits.
+        problems.add(
+            &written.span(),
+            "`fit_limits = true` is the default; drop the line on all nodes, before you upgrade \
+             them from 0.9.0",
+        );
+    }
+    written.into_inner().then_some(hosts)
 }
 
 fn read_unmatched(top: &mut ConfigSection<'_, '_>, problems: &mut Problems) -> Unmatched {
@@ -453,7 +463,7 @@ fn limit_warnings(config: &Config, request: Option<&RequestReader>) -> Vec<Strin
 
 fn settings(
     read: &ParsedLimit<'_>,
-    (share, fleet): (Option<RegionPart>, Option<FittedFleet>),
+    (share, fleet): (Option<RegionPart>, Option<usize>),
     surroundings: Surroundings<'_>,
     lines: &LineIndex<'_>,
     problems: &mut Problems,

@@ -11,8 +11,7 @@ const FITTED_TO: &str = "# rlnode has fitted these limits to this many hosts: ";
 /// The start of the text, if one of its limits has this `fitting`.
 pub(crate) fn first_lines(fitting: Option<&Fitting>) -> String {
     let Some(fitting) = fitting else { return UNFITTED.to_owned() };
-    let line = if fitting.stated.is_some() { "fit_limits = true\n" } else { "" };
-    format!("{FITTED_TO}{}\n{line}", fitting.fit.hosts)
+    format!("{FITTED_TO}{}\n", fitting.fit.hosts)
 }
 
 /// The size of the fleet, if `text` is a copy of fitted limits.

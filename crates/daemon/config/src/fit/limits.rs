@@ -6,36 +6,20 @@
 use limiter::internals::{Fitting, QuotaFit};
 use limiter::{Quota, Selector, WhenLate};
 
-use super::{debtor_of, stated};
+use super::debtor_of;
 use crate::table::limits::ParsedLimit;
 use crate::table::region::RegionPart;
 
-/// The fleet to which a file fits its limits.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct FittedFleet {
-    pub(crate) hosts: usize,
-    /// Whether the file says `fit_limits = true`.
-    pub(crate) is_stated: bool,
-}
-
-/// Fits a limit, whose quotas `share` has divided, to the `fleet`.
-pub(crate) fn fit_limit(
-    parsed: &mut ParsedLimit<'_>,
-    fleet: FittedFleet,
-    share: Option<RegionPart>,
-) {
-    if parsed.names("overdraft") || parsed.limit.is_exact() || has_slots(parsed.limit.quota()) {
+/// Fits a limit, whose quotas `share` has divided, to a fleet of so many `hosts`.
+pub(crate) fn fit_limit(parsed: &mut ParsedLimit<'_>, hosts: usize, share: Option<RegionPart>) {
+    let limit = &parsed.limit;
+    let has_slots = matches!(limit.quota(), Quota::Concurrency { .. });
+    if parsed.names("overdraft") || limit.is_exact() || limit.is_per_node() || has_slots {
         return;
     }
-    let mut fitting = fitting_of(parsed, fleet.hosts, share);
-    if fleet.is_stated {
-        stated::state_eviction(parsed, &fitting);
-        fitting.stated = Some(stated::overdraft(parsed, &fitting, share));
-    }
-    if !parsed.limit.is_per_node() {
-        parsed.overdraft.fit(fitting, &parsed.span);
-        parsed.fitted_hosts = Some(fleet.hosts);
-    }
+    let fitting = fitting_of(parsed, hosts, share);
+    parsed.overdraft.fit(fitting, &parsed.span);
+    parsed.fitted_hosts = Some(hosts);
 }
 
 fn fitting_of(parsed: &ParsedLimit<'_>, hosts: usize, share: Option<RegionPart>) -> Fitting {
@@ -67,11 +51,7 @@ fn fitting_of(parsed: &ParsedLimit<'_>, hosts: usize, share: Option<RegionPart>)
         overrides.push(own);
     }
     let is_own_late = fit.when_late == Some(WhenLate::Allow) && !has_late_quota;
-    Fitting { fit, overrides, is_own_late, stated: None }
-}
-
-pub(super) fn has_slots(quota: &Quota) -> bool {
-    matches!(quota, Quota::Concurrency { .. })
+    Fitting { fit, overrides, is_own_late }
 }
 
 fn has_endpoint(selector: &Selector) -> bool {

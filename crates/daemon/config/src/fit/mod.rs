@@ -2,13 +2,12 @@
 
 pub(crate) mod copy;
 mod limits;
-mod stated;
 mod text;
 
 use limiter::internals::{BucketFit, Debtor, Leeway, QuotaFit, Rule};
 use limiter::{CustomerPlan, Limit, Quota, WhenLate};
 
-pub(crate) use self::limits::{FittedFleet, fit_limit};
+pub(crate) use self::limits::fit_limit;
 pub(crate) use self::text::{describe_price, describe_settings, late_word};
 use crate::syntax::error::quoted;
 use crate::syntax::value::show_time;

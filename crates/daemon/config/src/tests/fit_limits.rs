@@ -216,28 +216,35 @@ fn a_plan_and_a_row_are_fitted_by_their_own_rates() {
     }
 }
 
-/// Members compare these hashes during a rolling upgrade. The values are those of release 0.8.0.
+/// Members compare these hashes during a rolling upgrade. The values are those of release 0.9.0.
 #[test]
 fn the_hash_of_a_file_is_the_same_under_other_defaults() {
     let login = "[[limit.override]];name = 'l';endpoint = '/login';rate = '5/15m'";
     let table = "customers = 'c.csv';[[limit.plan]];name = 'p';rate = '100/h'";
     for (limit, want) in [
-        ("rate = '100/min'".to_owned(), ["59c8168c5459ebfc", "c2d1cefcc0b0350c"]),
-        ("rate = '5/15m';endpoint = '/login'".into(), ["4fce38ba839cb186", "bdcd8a25b80a0b46"]),
-        (format!("rate = '100/min';{login}"), ["e584839b6edfbd23", "702d68e773ec8ca2"]),
-        (format!("rate = '100/min';{table};{login}"), ["e584839b6edfbd23", "702d68e773ec8ca2"]),
-        (
-            format!("rate = '100/min';overdraft = 8;when_late = 'allow';{login}"),
-            ["2e73862d5a3335e8", "2e73862d5a3335e8"],
-        ),
+        ("rate = '100/min'".to_owned(), "59c8168c5459ebfc"),
+        ("rate = '5/15m';endpoint = '/login'".into(), "4fce38ba839cb186"),
+        (format!("rate = '100/min';{login}"), "e584839b6edfbd23"),
+        (format!("rate = '100/min';{table};{login}"), "e584839b6edfbd23"),
+        (format!("rate = '100/min';overdraft = 8;when_late = 'allow';{login}"), "2e73862d5a3335e8"),
     ] {
-        let found = ["", "fit_limits = true\n"].map(|top| {
-            let plan = accepted(&format!("{top}{}", file(5, "", &limit))).plan;
-            assert_eq!(accepted(&write_limits(&plan)).plan.fingerprint(), plan.fingerprint());
-            format!("{:016x}", plan.fingerprint())
-        });
-        assert_eq!(found, want, "{limit}");
+        let plan = accepted(&file(5, "", &limit)).plan;
+        assert_eq!(accepted(&write_limits(&plan)).plan.fingerprint(), plan.fingerprint());
+        assert_eq!(format!("{:016x}", plan.fingerprint()), want, "{limit}");
     }
+}
+
+/// Release 0.9.0 has another hash for a file with this line, which a mixed fleet would report.
+#[test]
+fn a_file_may_not_state_the_default_but_a_released_copy_of_its_limits_may() {
+    let (line, message) = only_error(&format!("fit_limits = true\n{ONE_LIMIT}"));
+    assert_eq!(line, Some(1));
+    assert!(message.contains("drop the line on all nodes"), "{message}");
+
+    let copy = write_limits(&fitted(16, "", "rate = '100/min'").plan);
+    let released = copy.replacen('\n', "\nfit_limits = true\n", 1);
+    let read = parse_written(&released, Path::new("c.toml"), &node("a")).unwrap();
+    assert_eq!(settings(&read), "6 late");
 }
 
 #[test]

@@ -38,7 +38,7 @@ fn the_settings_of_a_shared_limit_are_refused_beside_it() {
 #[test]
 fn it_is_fitted_with_eviction_only_and_explained_for_each_host() {
     let config = accepted(&file(5, "", "rate = '100/min';per_node = true"));
-    let plan = accepted(&format!("fit_limits = true\n{}", limit("per_node = true"))).plan;
+    let plan = accepted(&limit("per_node = true")).plan;
     let rule = &plan.rules()[0];
     assert!(rule.evicts() && rule.leeway() == limiter::internals::Leeway::default());
     let text = explain(&config, Some("a")).unwrap();

@@ -93,7 +93,7 @@ fn run(seed: u64) -> Outcome {
     let burst = rng.one_of(&[1, 5, 20, 100, 100, 1_000, 1_000, 10_000]);
     let window_s = rng.one_of(&[1, 10, 60, 900, 3_600]);
     let algorithm = rng.one_of(&[SimAlgorithm::TokenBucket, SimAlgorithm::LeakyBucket]);
-    let top = rng.one_of(&["", "fit_limits = true", "fit_limits = false"]);
+    let top = rng.one_of(&["", "", "fit_limits = false"]);
     let guard = rng.one_of(&["", "endpoint = '/login'", "key = '*'"]);
     let name = algorithm.as_str();
     let limit = format!("algorithm = '{name}'\nrate = '{burst}/{window_s}s'\n{guard}");
