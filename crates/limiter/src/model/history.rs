@@ -146,7 +146,7 @@ impl TailRow {
     }
 
     /// Converts between the [`crate::internals::Rule::id`] of its limit and the saved one. They differ
-    /// for a reset, so that release 0.8.0 skips it after a rollback, and does not apply it in each merge.
+    /// for a reset, as the storage format demands.
     pub fn saved_rule(&self, rule: u64) -> u64 {
         if self.is_reset() { rule ^ FORGIVEN } else { rule }
     }
