@@ -253,6 +253,57 @@ fn the_fleet_status_names_a_member_of_the_former_release() {
     nodes.iter().for_each(|node| assert_eq!(lacking(node), json!([])));
 }
 
+/// The former release hashes `fit_limits = true` into the limits and into the table.
+#[test]
+#[ignore = "needs the program of a former release: scripts/upgrade"]
+fn old_and_new_nodes_agree_on_a_file_once_it_has_lost_its_line_for_fitting() {
+    let table = "[[limit]]\nname = \"plans\"\nrate = \"100/day\"\ncustomers = \"customers.csv\"\n";
+    let fleet = Fleet::new(&["a", "b"], &format!("{table}{KEY_LIMITS}"));
+    let path = fleet.folder().join("cluster.toml");
+    let file = fs::read_to_string(&path).expect("our own file");
+    fs::write(&path, format!("fit_limits = true\n{file}")).expect("our own file");
+    fs::write(fleet.folder().join("customers.csv"), "key,rate\nann,200/day\n").expect("a file");
+    let nodes = ["a", "b"].map(|name| spawn(&fleet, name, Program::Former));
+    let mut nodes = Vec::from(nodes.map(Node::await_ready));
+    await_connected(&nodes);
+    assert_eq!(spend(&nodes[0], "ann", 30), 30);
+    install(&fleet, "a", Program::This);
+    let refused = nodes[0].connection().request("POST", "/v1/restart", &[], b"").text();
+    assert!(refused.contains("`fit_limits = true` is the default; drop the line"), "{refused}");
+
+    fs::write(&path, file).expect("our own file");
+    for node in &nodes {
+        assert_eq!(node.connection().request("POST", "/v1/reload", &[], b"").status, 200);
+    }
+    replace_one(&fleet, &mut nodes, 0, Program::This, Replacement::Handover);
+    for node in &nodes {
+        await_left(node, "ann", 170);
+        assert_eq!(node.cluster()["peers"][0]["drift"], json!([]));
+        let report = node.connection().get("/v1/fleet").json();
+        let attention = report["attention"].as_array().expect("a list");
+        let differences = ["limits", "lists", "customers", "gateways"];
+        assert!(attention.iter().all(|it| differences.iter().all(|kind| it["kind"] != *kind)));
+    }
+    let hashes: Vec<_> = nodes.iter().map(|it| it.status()["file"]["limits_hash"].take()).collect();
+    assert!(hashes[0].is_string() && hashes[0] == hashes[1], "{hashes:?}");
+}
+
+/// In a rollback, the former package asks a node of this release to restart.
+#[test]
+#[ignore = "needs the program of a former release: scripts/upgrade"]
+fn the_commands_of_each_release_read_a_node_of_the_other() {
+    let (fleet, mut nodes) = start_former(KEY_LIMITS);
+    replace_one(&fleet, &mut nodes, 0, Program::This, Replacement::Handover);
+    for (program, node) in [(Program::Former, &nodes[0]), (Program::This, &nodes[1])] {
+        for line in ["status", "top", "why --key ann", "key peek --endpoint /login ann"] {
+            let mut command = Command::new(path_of(program));
+            command.env_clear().args(line.split(' ')).arg("--addr").arg(node.path("http"));
+            let ended = process::finish(command);
+            assert_eq!(ended.code, Some(0), "`{line}` of {program:?}: {ended:?}");
+        }
+    }
+}
+
 /// Starts three nodes of the former release.
 #[track_caller]
 fn start_former(limits: &str) -> (Fleet, Vec<Node>) {
