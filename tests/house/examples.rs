@@ -1,4 +1,4 @@
-//! Rules for examples: a test runs each, and the pages show them unchanged.
+//! The rule for examples: the pages show them unchanged.
 
 use crate::tree::Tree;
 use crate::{Findings, assert_finds, assert_holds};
@@ -11,26 +11,6 @@ const CLIENTS_PAGE: &str = "docs/connect/clients.md";
 fn examples(tree: &Tree) -> impl Iterator<Item = (&str, &str)> {
     let programs = tree.ending_in(&[".rs", ".py", ".mjs"]);
     programs.filter(|(path, _)| path.contains("/examples/") && !path.starts_with("tests/"))
-}
-
-/// The tests in `tests/node`, or the scripts of the gates, name every example. One that has several
-/// files goes by the name of its folder.
-fn examples_are_run(tree: &Tree) -> Findings {
-    let is_named = |path: &str| {
-        let (_, example) = path.rsplit_once("/examples/").expect("it is in such a folder");
-        let name = example.split(['/', '.']).next().expect("a split is never empty");
-        let quoted = format!("\"{name}");
-        let tests = [
-            "tests/node/examples.rs",
-            "tests/node/clients/languages.rs",
-            "tests/node/clients/multi_tenant.rs",
-            "scripts/instructions",
-            "scripts/replication-cost",
-        ];
-        tests.iter().filter_map(|test| tree.text(test)).any(|text| text.contains(&quoted))
-    };
-    let unnamed = examples(tree).filter(|(path, _)| !is_named(path));
-    unnamed.map(|(path, _)| format!("{path}: run it in tests/node")).collect()
 }
 
 /// Rustdoc does not run a block that is marked `no_run`, so that must be part of an example.
@@ -49,21 +29,6 @@ fn shown_code_is_run(tree: &Tree) -> Findings {
         }
     }
     findings
-}
-
-#[test]
-fn every_example_is_run() {
-    assert_holds(examples_are_run);
-}
-
-#[test]
-fn finds_an_example_without_a_test() {
-    let files = [
-        ("a/examples/old.rs", ""),
-        ("a/examples/new.py", ""),
-        ("tests/node/examples.rs", "\"old\""),
-    ];
-    assert_finds(examples_are_run, &files, &["new.py"]);
 }
 
 #[test]

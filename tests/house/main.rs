@@ -2,14 +2,13 @@
 //!
 //! A rule is a function from the file tree to findings. Each rule has two tests: one applies it to
 //! the repository, and one shows that it detects a violation. The rules do not repeat the lints of
-//! rustc and clippy.
+//! rustc and clippy, or the checks of cargo-deny.
 
 mod documents;
 mod examples;
 mod layers;
 mod libraries;
 mod manifests;
-mod manual;
 mod sources;
 mod tree;
 

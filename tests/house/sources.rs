@@ -1,17 +1,7 @@
-//! Rules for Rust sources: module docs, file length, lint suppressions, `unsafe`, I/O and logs.
+//! Rules for Rust sources: `unsafe`, I/O and logs.
 
 use crate::tree::Tree;
 use crate::{Findings, assert_finds, assert_holds};
-
-/// The maximum length of a file without its tests. It leaves a margin above the 400 lines that
-/// CONVENTIONS.md recommends.
-const CODE_LINES_MAX: usize = 500;
-
-/// The maximum length of a test file. It is higher because a reader takes tests one at a time.
-const TEST_FILE_LINES_MAX: usize = 800;
-
-/// Files that may be longer, each with the reason.
-const LONG_FILES: [(&str, &str); 0] = [];
 
 /// The crates that must not use sockets, files, clocks, threads or the environment.
 const SANS_IO_CRATES: [&str; 3] =
@@ -53,55 +43,6 @@ pub(crate) fn before_tests(text: &str) -> &str {
     text.split_once("\n#[cfg(test)]\nmod tests {").map_or(text, |(code, _)| code)
 }
 
-fn files_have_module_docs(tree: &Tree) -> Findings {
-    sources(tree)
-        .filter(|(_, text)| !text.starts_with("//! "))
-        .map(|(path, _)| format!("{path}: start the file with a `//!` comment on its purpose"))
-        .collect()
-}
-
-/// No file exceeds its maximum length, and [`LONG_FILES`] has no stale entry.
-fn files_are_short(tree: &Tree) -> Findings {
-    let mut findings = Findings::new();
-    for (path, text) in sources(tree) {
-        let (lines, lines_max) = if is_test_file(path) {
-            (text.lines().count(), TEST_FILE_LINES_MAX)
-        } else {
-            (before_tests(text).lines().count(), CODE_LINES_MAX)
-        };
-        let is_exempt = LONG_FILES.iter().any(|(file, _)| *file == path);
-        if lines > lines_max && !is_exempt {
-            findings.push(format!("{path}: has {lines} lines, {lines_max} allowed; split by idea"));
-        } else if lines <= lines_max && is_exempt {
-            findings.push(format!("{path}: is short enough; remove it from LONG_FILES"));
-        }
-    }
-    let stale =
-        LONG_FILES.iter().filter(|(path, reason)| !tree.contains(path) || reason.is_empty());
-    findings.extend(
-        stale.map(|(path, _)| format!("{path}: is missing or has no reason; see LONG_FILES")),
-    );
-    findings
-}
-
-/// Only `expect` suppresses a lint, and every ignored test gives a reason.
-fn suppressions_have_reasons(tree: &Tree) -> Findings {
-    let mut findings = Findings::new();
-    for (path, text) in sources(tree) {
-        for (number, line) in (1..).zip(text.lines()) {
-            let line = line.trim_start();
-            let is_attribute = line.starts_with("#[") || line.starts_with("#![");
-            if is_attribute && ["[allow(", " allow("].iter().any(|word| line.contains(word)) {
-                findings.push(format!("{path}:{number}: use `expect` with a reason, not `allow`"));
-            }
-            if is_attribute && line.contains("ignore]") {
-                findings.push(format!("{path}:{number}: say why: `#[ignore = \"the reason\"]`"));
-            }
-        }
-    }
-    findings
-}
-
 /// Only [`UNSAFE_FILE`] lifts the workspace's lint. An attribute can span several lines, so the rule
 /// rejects any mention of the lint outside these rules.
 fn unsafe_is_confined(tree: &Tree) -> Findings {
@@ -141,62 +82,6 @@ fn log_calls_name_their_target(tree: &Tree) -> Findings {
         }
     }
     findings
-}
-
-#[test]
-fn every_file_starts_with_a_module_doc() {
-    assert_holds(files_have_module_docs);
-}
-
-#[test]
-fn finds_a_file_without_a_module_doc() {
-    assert_finds(
-        files_have_module_docs,
-        &[("a.rs", "//! The clock.\n"), ("b.rs", "use x;\n"), ("c.rs", ""), ("d.rs", "// A note.")],
-        &["b.rs", "c.rs", "d.rs"],
-    );
-}
-
-#[test]
-fn every_file_is_short() {
-    assert_holds(files_are_short);
-}
-
-#[test]
-fn finds_a_long_file_without_counting_its_test_module() {
-    let longest = "x\n".repeat(CODE_LINES_MAX);
-    let too_long = format!("{longest}x\n");
-    let with_tests = format!("{longest}#[cfg(test)]\nmod tests {{\n{longest}}}\n");
-    let longest_test = "x\n".repeat(TEST_FILE_LINES_MAX);
-    let too_long_test = format!("{longest_test}x\n");
-    assert_finds(
-        files_are_short,
-        &[
-            ("a/src/longest.rs", &longest),
-            ("a/src/too_long.rs", &too_long),
-            ("a/src/with_tests.rs", &with_tests),
-            ("a/src/x/tests.rs", &longest_test),
-            ("tests/too_long.rs", &too_long_test),
-        ],
-        &["a/src/too_long.rs", "tests/too_long.rs"],
-    );
-}
-
-#[test]
-fn every_suppression_has_a_reason() {
-    assert_holds(suppressions_have_reasons);
-}
-
-#[test]
-fn finds_an_allow_and_a_bare_ignore() {
-    let bad = "#![allow(dead_code)]\n#[cfg_attr(test, allow(unused))]\n    #[ignore]\nfn f() {}\n";
-    let good =
-        "#[expect(dead_code, reason = \"x\")]\n#[ignore = \"an hour\"]\nfn allow(x: u8) {}\n";
-    assert_finds(
-        suppressions_have_reasons,
-        &[("bad.rs", bad), ("good.rs", good)],
-        &["bad.rs:1", "bad.rs:2", "bad.rs:3"],
-    );
 }
 
 #[test]

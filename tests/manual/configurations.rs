@@ -7,6 +7,7 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
+use config::HostContext;
 use tempfile::TempDir;
 use testkit::run_in;
 use toml::{Table, Value};
@@ -22,7 +23,7 @@ fn check_page(page: &Page, folder: &Path) -> Vec<String> {
 }
 
 /// Cargo's manifests are the only other TOML that a reader writes.
-pub(crate) fn is_manifest(block: &str) -> bool {
+fn is_manifest(block: &str) -> bool {
     block.lines().any(|line| line == "[package]" || line == "[dependencies]")
 }
 
@@ -38,12 +39,12 @@ fn validate(block: &str, folder: &Path) -> Result<(), String> {
     Ok(())
 }
 
-pub(crate) fn parse(text: &str) -> Result<Table, String> {
+fn parse(text: &str) -> Result<Table, String> {
     text.parse().map_err(|error: toml::de::Error| error.to_string())
 }
 
 /// Turns a fragment into a whole file.
-pub(crate) fn complete(block: &str) -> Result<String, String> {
+fn complete(block: &str) -> Result<String, String> {
     // Settings without any table continue the limit that the page has shown before.
     let has_table = block.lines().any(|line| line.starts_with('['));
     let mut file = if has_table { block.to_owned() } else { format!("{LIMIT}{block}") };
@@ -80,7 +81,7 @@ fn tables<'a>(file: &'a Table, name: &str) -> impl Iterator<Item = &'a Table> {
 }
 
 /// Writes each token that `file` names, and each customer table with one row.
-pub(crate) fn write_named_files(file: &Table, folder: &Path) {
+fn write_named_files(file: &Table, folder: &Path) {
     let write = |name: &str, text: &str| {
         fs::write(folder.join(name), text).expect(name);
         fs::set_permissions(folder.join(name), Permissions::from_mode(0o600)).expect(name);
@@ -121,7 +122,7 @@ const VOTERS: &str = "[exact]\nvoters = [\"edge-1\", \"edge-2\", \"edge-3\"]\ndi
 const TLS: &str = "[tls]\ncert = \"server.crt\"\nkey = \"server.key\"\n";
 const WITHOUT_UDP: &str = "[listen]\nudp = false\n";
 /// The settings that every `[cluster]` needs.
-pub(crate) const CLUSTER: [(&str, &str); 4] = [
+const CLUSTER: [(&str, &str); 4] = [
     ("name", r#""rlnode""#),
     ("listen", r#""0.0.0.0:7401""#),
     ("peers", r#"["edge-1:7401", "edge-2:7401", "edge-3:7401"]"#),
@@ -151,6 +152,22 @@ fn every_configuration_in_shadow_mode_can_be_enforced() {
         let enforced = block.text.replace("shadow = true", "");
         assert_eq!(validate(&enforced, folder.path()), Ok(()), "{block}");
     }
+}
+
+/// Its gateway forwards requests before its application has sent a check, and the status was critical then.
+#[test]
+fn the_guide_to_plans_declares_the_attributes_that_its_limits_need() {
+    let page = Page::read("docs/guide/plans.md");
+    let text: String = page.blocks_in("toml").map(|block| block.text.clone() + "\n").collect();
+    let folder = tempfile::tempdir().expect("a temporary directory");
+    write_named_files(&parse(&text).expect("the file is TOML"), folder.path());
+    let file = folder.path().join("cluster.toml");
+    fs::write(&file, text).expect("a writable folder");
+    let environment = client::internals::Environment::default();
+    let host = HostContext { name: "edge-1".into(), environment };
+    let config = config::load(&file, &host).expect("the file is valid");
+    let undeclared = &config.live.needs.undeclared;
+    assert!(undeclared.is_empty(), "{undeclared:?}");
 }
 
 #[test]

@@ -12,7 +12,6 @@
 
 mod commands;
 mod configurations;
-mod defaults;
 mod output;
 mod page;
 mod sessions;
