@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use testkit::node_limit::{BUSY_NODE, make_room};
 use testkit::{Config, Listener, Node, check, wait_until};
 
 use crate::grpc::{Descriptor, GrpcClient, Reply, call};
@@ -114,6 +115,7 @@ fn hits_addend_works_on_calls_and_descriptors() {
 /// PR-15: concurrent calls, cancellations and pings do not close the connection.
 #[test]
 fn many_calls_of_one_connection_are_answered() {
+    make_room(BUSY_NODE);
     let node = node();
     let mut client = GrpcClient::connect(&node);
     let request = call("edge", &[user("alice")]);
@@ -237,6 +239,7 @@ fn non_utf8_values_get_separate_buckets() {
 /// test sends more such calls than the node reads concurrently.
 #[test]
 fn a_long_token_on_a_route_with_many_descriptors_is_limited() {
+    make_room(BUSY_NODE);
     let node = node();
     let mut client = GrpcClient::connect(&node);
     let token = "t".repeat(60 * 1024);

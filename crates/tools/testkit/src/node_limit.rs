@@ -17,6 +17,10 @@ const NODES_PER_CPU: usize = 10;
 /// A test begins after this time even without room. It may hold a lock that the running tests need.
 const WAIT_MAX: Duration = Duration::from_secs(120);
 
+/// The room for one node that a test keeps busy against a deadline. On two CPUs, that leaves it
+/// about as much CPU time as among six tests.
+pub const BUSY_NODE: usize = 15;
+
 static LIMIT: LazyLock<NodeLimit> = LazyLock::new(|| {
     let cpus = available_parallelism().map_or(1, NonZero::get);
     NodeLimit::new(cpus * NODES_PER_CPU, WAIT_MAX)
@@ -30,7 +34,7 @@ thread_local! {
 }
 
 /// Makes room for `nodes` nodes of the current test. Fleets and nodes call it themselves, so a test
-/// needs it only for nodes that another program starts.
+/// needs it only for nodes that another program starts, and for a [`BUSY_NODE`].
 pub fn make_room(nodes: usize) {
     // Only the harness names its threads. Any other thread works for a test that has begun.
     let may_wait = thread::current().name().is_some();
