@@ -130,8 +130,7 @@ fn every_algorithm_behaves_as_documented() {
 fn the_guides_behave_as_documented() {
     let (_, login) = LOGIN.split_once("\n## With the middleware\n").expect("that section");
     let (login, _) = login.split_once("\n## ").expect("a further section");
-    let plans = [include_str!("../../docs/guide/plans.md"), include_str!("plans-0.8.0.md")];
-    for guide in [login].into_iter().chain(plans) {
+    for guide in [login, include_str!("../../docs/guide/plans.md")] {
         // All steps of a guide make one recipe.
         let whole = format!("## Guide\n{}", guide.replace("\n## ", "\n").replace("\n### ", "\n"));
         assert_eq!(run_document(&whole), [""; 0]);

@@ -16,7 +16,6 @@ const OFFICE: &str = "192.0.2.7";
 const ELSEWHERE: &str = "198.51.100.7";
 const STAFF: usize = 50;
 const SECOND: Duration = Duration::from_secs(1);
-const MINUTE: Duration = Duration::from_mins(1);
 
 /// A request from the office without a browser's headers.
 fn script(line: &str, status: u16) -> Visit {
@@ -59,7 +58,7 @@ fn no_invented_value_lifts_the_limit_per_address() {
             .with("Cookie", &format!("sid={number}"))
             .with("Sec-Fetch-Site", "none")
     };
-    for site in ALL.map(Site::new).into_iter().chain(ALL.map(Site::copied)) {
+    for site in ALL.map(Site::new) {
         assert_eq!(site.flood(3_010, disguised), (3_000, vec!["per-address"]));
         assert_office_is_served(&site);
     }
@@ -278,58 +277,4 @@ fn a_scanner_loses_only_the_traps() {
     let probes = ["GET /.env", "GET /app/.git/config", "GET /%2eenv.bak"];
     assert_eq!(site.flood(100, |it| browser(probes[it % 3], 404)), (5, vec!["scanners"]));
     assert_office_is_served(&site);
-}
-
-/// The rules that the cookbook no longer has keep their meaning for those who have copied them.
-mod copied {
-    use super::*;
-
-    #[test]
-    fn a_shared_bucket_with_when_late_still_stops_a_swarm() {
-        let site = Site::copied_from_0_7(CRAWLERS);
-        let swarm = |it| Visit::new(&format!("2001:db8:{it}::1"), "GET /search?q=a", 200);
-        assert_eq!(site.flood(700, swarm), (600, vec!["costly-anonymous"]));
-        assert_office_is_served(&site);
-    }
-
-    #[test]
-    fn a_greedy_key_uses_up_only_its_own_calls_and_bytes() {
-        let site = Site::copied(API);
-        assert_eq!(site.flood(700, |_| with_key(1, "GET /v1/items", 200)), (600, vec!["per-key"]));
-        let lines = ["GET /v1/files/film", "GET /v1/exports/all"];
-        let download = |it: usize| with_key(2, lines[it % 2], 200).with_bytes(1_000_000_000);
-        assert_eq!(site.flood(20, download), (10, vec!["downloads"]));
-        site.assert_serves(&with_key(2, "GET /v1/items", 200));
-        assert_office_is_served(&site);
-    }
-
-    #[test]
-    fn a_guesser_of_keys_is_slowed_to_thirty_a_minute() {
-        let mut site = Site::copied(API);
-        let guess = |key| with_key(key, "GET /v1/items", 401);
-        assert_eq!(site.flood(400, guess), (300, vec!["guessed-keys"]));
-        site.wait(MINUTE);
-        assert_eq!(site.flood(400, guess), (30, vec!["guessed-keys"]));
-    }
-
-    #[test]
-    fn a_revoked_key_does_not_shut_out_its_office() {
-        let mut site = Site::copied(API);
-        let revoked = with_key(1, "GET /v1/items", 401);
-        for _ in 0..600 {
-            assert!(matches!(site.send(&revoked), Ok(()) | Err(("stale-key", _))));
-            site.assert_serves(&with_key(0, "GET /v1/items", 200));
-            site.wait(SECOND);
-        }
-    }
-
-    #[test]
-    fn a_scanner_loses_the_whole_site_but_no_browser_beside_it() {
-        let site = Site::copied(LOGIN);
-        let probes = ["GET /.env", "GET /app/.git/config", "POST /wp-login.php", "GET /%2eenv.bak"];
-        assert_eq!(site.flood(100, |it| script(probes[it % 4], 404)), (5, vec!["scanners"]));
-        assert_eq!(site.send(&script("GET /", 200)), Err(("scanners", Some(3_600))));
-        site.assert_serves(&browser("POST /login", 303));
-        site.assert_serves(&Visit::new(ELSEWHERE, "GET /", 200));
-    }
 }

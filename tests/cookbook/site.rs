@@ -11,11 +11,7 @@ use crate::{COOKBOOK, START_NS, parse_config};
 
 /// Returns the configuration under the cookbook's heading `title`.
 pub(crate) fn policy(title: &str) -> &'static str {
-    policy_in(COOKBOOK, title)
-}
-
-fn policy_in(page: &'static str, title: &str) -> &'static str {
-    let (_, section) = page.split_once(&format!("### {title}\n\n```toml\n")).expect(title);
+    let (_, section) = COOKBOOK.split_once(&format!("### {title}\n\n```toml\n")).expect(title);
     section.split_once("```").expect("the block ends").0
 }
 
@@ -58,21 +54,7 @@ pub(crate) struct Site {
 
 impl Site {
     pub(crate) fn new(title: &'static str) -> Self {
-        Self::with_file(title, policy(title))
-    }
-
-    /// The policy as users have copied it from release 0.6.0.
-    pub(crate) fn copied(title: &'static str) -> Self {
-        Self::with_file(title, policy_in(include_str!("policies-0.6.0.md"), title))
-    }
-
-    /// The same for release 0.7.0.
-    pub(crate) fn copied_from_0_7(title: &'static str) -> Self {
-        Self::with_file(title, policy_in(include_str!("policies-0.7.0.md"), title))
-    }
-
-    fn with_file(title: &'static str, file: &str) -> Self {
-        let config = parse_config(file).expect(title);
+        let config = parse_config(policy(title)).expect(title);
         let when_full = WhenFull::Overflow;
         let store = StoreConfig::new(1 << 24, [7; 16]).with_when_full(when_full);
         let limiter = Limiter::new(config.plan, store);

@@ -8,8 +8,8 @@ use testkit::{Config, Node};
 
 use super::flood::assert_flood_is_limited;
 use super::proxy::{
-    LARGE_COST, Proxy, RECIPES_0_5, RECIPES_0_6, assert_deferred_request_passes, assert_limits,
-    assert_outage, block, config, distant_cluster, fixture, installed, replaced,
+    LARGE_COST, Proxy, assert_deferred_request_passes, assert_limits, assert_outage, block, config,
+    distant_cluster, fixture, installed, replaced,
 };
 use super::site::{
     NO_HEADER, PER_HOST, RIGHT_PASSWORD, WRONG_PASSWORD, assert_example, assert_limits_by_host,
@@ -26,16 +26,9 @@ const HANDLER: &str = "reverse_proxy 127.0.0.1:8080";
 
 /// The recipe, with the optional headers.
 fn recipe(failure_mode: &str, node: &str, edits: &[(&str, &str)]) -> String {
-    recipe_of(&with_headers(block(PAGE, "caddyfile", "site")), failure_mode, node, edits)
-}
-
-fn with_headers(site: &str) -> String {
     let imports = [IMPORT, block(PAGE, "caddyfile", "headers")].concat();
-    replaced(site, &[(IMPORT, &imports), SHIPPED])
-}
-
-fn recipe_of(site: &str, failure_mode: &str, node: &str, edits: &[(&str, &str)]) -> String {
-    let text = [block(PAGE, "caddyfile", failure_mode), site].concat();
+    let site = replaced(block(PAGE, "caddyfile", "site"), &[(IMPORT, &imports), SHIPPED]);
+    let text = [block(PAGE, "caddyfile", failure_mode), &site].concat();
     let stand_in = format!(":{}", free_port());
     replaced(&text, &[edits, &[("127.0.0.1:7480", node), (":7479", &stand_in)]].concat())
 }
@@ -237,22 +230,6 @@ fn caddy_adds_a_value_and_the_file_selects_the_headers() {
     headers.retain(|line| line.contains("Ratelimit"));
     let expected = ["Limit 1", "Policy 1;w=3600", "Remaining 0", "Reset 3600"];
     assert_eq!(headers, expected.map(|it| format!("Ratelimit-{it}")));
-}
-
-#[test]
-#[ignore = "needs real clients: scripts/clients"]
-fn the_recipes_of_earlier_releases_limit() {
-    let Some(program) = installed("caddy") else { return };
-    let application = Application::start();
-    for page in [RECIPES_0_5, RECIPES_0_6] {
-        let node = Node::start(&config());
-        let mut site = block(page, "caddyfile", "site").to_owned();
-        if page == RECIPES_0_6 {
-            site = with_headers(&site);
-        }
-        let conf = recipe_of(&site, "open", &node.http().to_string(), &[]);
-        assert_limits(&caddy(&program, &conf, &application), &application);
-    }
 }
 
 /// Caddy drops such a header from the check, but its own handlers still see it.

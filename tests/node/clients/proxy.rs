@@ -19,10 +19,6 @@ use super::{Application, flood, free_port};
 
 /// The directory of the Lua modules.
 pub(super) const LUA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/contrib/lua");
-/// The blocks of release 0.5.0 that the manual has replaced.
-pub(super) const RECIPES_0_5: &str = include_str!("recipes-0.5.0.md");
-/// The same for release 0.6.0.
-pub(super) const RECIPES_0_6: &str = include_str!("recipes-0.6.0.md");
 
 /// The code block of `page` whose first line is `# name` (`-- name` in Lua), without that line.
 #[track_caller]

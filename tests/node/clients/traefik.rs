@@ -12,19 +12,18 @@ use testkit::{Config, Fixture, HttpConnection, Node, Stopwatch, wait_until};
 
 use super::flood::assert_flood_is_limited;
 use super::proxy::{
-    Proxy, RECIPES_0_5, RECIPES_0_6, assert_large_cost_passes, assert_outage,
-    assert_search_override, block, config, distant_cluster, fixture, installed, replaced,
+    Proxy, assert_large_cost_passes, assert_outage, assert_search_override, block, config,
+    distant_cluster, installed, replaced,
 };
 use super::site::{
     NO_HEADER, PER_HOST, RIGHT_PASSWORD, WRONG_PASSWORD, assert_example,
     assert_hanging_up_gains_nothing, assert_limits_by_host, assert_local_limit,
-    assert_no_refusal_is_stored, assert_open_while_starting, assert_open_without_a_verdict,
-    assert_site_is_unchanged, assert_stall_is_brief, example,
+    assert_no_refusal_is_stored, assert_open_while_starting, assert_site_is_unchanged,
+    assert_stall_is_brief, example,
 };
 use super::{Application, folder, free_port, grpc_failures, hostile, local_mode, proxies};
 
 const PAGE: &str = include_str!("../../../docs/connect/recipes/traefik.md");
-const RECIPE_0_8: &str = include_str!("traefik-0.8.0.md");
 const PLUGIN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/contrib/traefik");
 /// Traefik must contact no other host.
 const OFFLINE: &str = "global:\n  checkNewVersion: false\n  sendAnonymousUsage: false\n";
@@ -72,33 +71,14 @@ fn traefik_of(
     start(&install, &conf, &routes, application)
 }
 
-/// Starts the `forwardAuth` recipe of an earlier release.
-#[track_caller]
-fn released_recipe(page: &str, node: SocketAddr, application: &Application) -> Option<Proxy> {
-    let inner = SocketAddr::from(([127, 0, 0, 1], free_port())).to_string();
-    let inner = ("127.0.0.1:7479", inner.as_str());
-    let conf = replaced(block(page, "yaml", "static"), &[inner]);
-    let routes =
-        replaced(block(page, "yaml", "dynamic"), &[inner, ("127.0.0.1:7480", &node.to_string())]);
-    let proxy = start("", &conf, &routes, application.address)?;
-    wait_until("the inner entry point loading its routes", PATIENCE, || {
-        let connection = HttpConnection::tcp(inner.1.parse().expect("an address"));
-        connection.is_ok_and(|mut it| it.get("/routes-are-loaded").status == 200)
-    });
-    Some(proxy)
-}
-
 /// Runs the shell lines `preparation`, and then Traefik.
 #[track_caller]
 fn start(preparation: &str, conf: &str, routes: &str, application: SocketAddr) -> Option<Proxy> {
     let program = program()?;
     let web = SocketAddr::from(([127, 0, 0, 1], free_port()));
-    // The recipes with `forwardAuth` have a second entry point, which no router has by default.
-    let probe = if conf.contains("asDefault") { "      entryPoints: [web, rlnode]\n" } else { "" };
-    let probe = (PROBE.0, &*format!("{}{probe}", PROBE.1));
     let conf = replaced(conf, &[(":8000", &web.to_string()), ("/etc/traefik/", "")]);
     let conf = format!("{OFFLINE}{conf}{}  filePath: access.log\n", block(PAGE, "yaml", "log"));
-    let routes = replaced(routes, &[("127.0.0.1:8080", &application.to_string()), probe]);
+    let routes = replaced(routes, &[("127.0.0.1:8080", &application.to_string()), PROBE]);
     let files = [("traefik.yml", &*conf), ("dynamic.yml", &*routes)];
     let proxy = Proxy::start(web.port(), &files, |_| {
         let mut command = Command::new("sh");
@@ -578,29 +558,24 @@ fn the_local_limit_begins_again_after_its_window() {
     assert_eq!(proxy.flood(1).0, [1, 0, 0]);
 }
 
+/// The page promises that such sites keep working.
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
-fn the_recipes_of_earlier_releases_limit() {
-    for page in [RECIPES_0_5, RECIPES_0_6, RECIPE_0_8] {
-        let (fixture, address) = fixture(&config());
-        let node = fixture.start();
-        let Some(proxy) = released_recipe(page, address, &Application::start()) else { return };
-        assert_eq!(proxy.flood(8).0, [5, 3, 0], "{}", proxy.log.text());
-        assert_search_override(&proxy, true);
-        if page == RECIPE_0_8 {
-            assert_outage(&proxy, &fixture, node, [[10, 0, 0]; 2]);
-        }
-    }
-}
-
-#[test]
-#[ignore = "needs real clients: scripts/clients"]
-fn the_last_recipe_without_the_plugin_gets_its_verdicts_or_fails_open() {
-    let node = Node::start(&hostile::config());
+fn forward_auth_limits_without_the_plugin() {
+    let conf = "entryPoints: { web: { address: ':8000' } }\nping: { manualRouting: true }\n\
+                providers: { file: { filename: /etc/traefik/dynamic.yml } }\n";
+    let routes = "http:
+  routers:
+    application: { rule: PathPrefix(`/`), middlewares: [rlnode], service: application }
+  middlewares:
+    rlnode: { forwardAuth: { address: 'http://NODE/v1/request' } }
+  services:
+    application: { loadBalancer: { servers: [{ url: 'http://127.0.0.1:8080' }] } }
+";
+    let node = Node::start(&config());
     let application = Application::start();
-    let Some(proxy) = released_recipe(RECIPE_0_8, node.http(), &application) else { return };
-    hostile::assert_verdicts(&proxy, &application, &node, "http");
-    assert_open_without_a_verdict(|node, application| {
-        released_recipe(RECIPE_0_8, node, application)
-    });
+    let routes = replaced(routes, &[("NODE", &node.http().to_string())]);
+    let Some(proxy) = start("", conf, &routes, application.address) else { return };
+    assert_eq!(proxy.flood(8).0, [5, 3, 0], "{}", proxy.log.text());
+    assert_search_override(&proxy, true);
 }

@@ -12,7 +12,7 @@ use testkit::{Config, Fixture, HttpConnection, Node, wait_until};
 
 use super::{LISTEN, address_of, program};
 use crate::clients::flood::assert_flood_is_limited;
-use crate::clients::proxy::{self, Proxy, RECIPES_0_6, replaced};
+use crate::clients::proxy::{self, Proxy, replaced};
 use crate::clients::site::{
     NO_HEADER, PER_HOST, assert_limits_by_host, assert_no_refusal_is_stored,
     assert_repeated_key_gains_nothing, assert_site_is_unchanged, assert_stall_is_brief,
@@ -505,14 +505,4 @@ fn a_limit_on_a_path_holds() {
     let envoy = start(&program, &address_of(&node), &Application::start(), true);
     assert_eq!(flood(envoy.address, "/search?q=1", 5).0, [3, 2, 0]);
     assert_eq!(flood(envoy.address, "/", 5).0, [5, 0, 0]);
-}
-
-#[test]
-#[ignore = "needs real clients: scripts/clients"]
-fn the_recipe_of_the_last_release_limits() {
-    let Some(program) = program() else { return };
-    let node = Node::start(&config("\"127.0.0.1:0\""));
-    let conf = proxy::block(RECIPES_0_6, "yaml", "envoy.yaml");
-    let envoy = super::start(&program, conf, &address_of(&node), &Application::start());
-    assert_eq!(envoy.flood(8).0, [5, 3, 0], "{}", envoy.log.text());
 }

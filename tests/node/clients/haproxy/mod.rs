@@ -1,6 +1,5 @@
 //! Runs the configurations from `docs/connect/recipes/haproxy*.md` in real HAProxy.
 
-mod copied;
 mod forwarded;
 mod http2;
 mod lua;

@@ -26,12 +26,12 @@ use crate::clients::{Application, free_port, local_mode};
 
 pub(super) const PAGE: &str = include_str!("../../../../docs/connect/recipes/haproxy.md");
 const BACKEND: &str = include_str!("../../../../contrib/haproxy/backend.cfg");
-pub(super) const INSTALLED: &str = "/usr/share/rlnode/haproxy";
-pub(super) const SHIPPED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/contrib/haproxy");
+const INSTALLED: &str = "/usr/share/rlnode/haproxy";
+const SHIPPED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/contrib/haproxy");
 /// The start of the recipe's lines.
 pub(super) const FIRST_RULE: &str = "    filter spoe engine rlnode ";
 pub(super) const LAST_RULE: &str = "    default_backend";
-pub(super) const QUEUE: &str = "[[limit]]\nname = 'a'\nendpoint = 'GET /slow'\nalgorithm = 'leaky-bucket'\n\
+const QUEUE: &str = "[[limit]]\nname = 'a'\nendpoint = 'GET /slow'\nalgorithm = 'leaky-bucket'\n\
     rate = '1/s'\nburst = 3000\nqueue = true\n";
 
 /// The recipe's lines for a frontend, with those for statuses and headers.
@@ -82,7 +82,7 @@ pub(super) fn start_all(
 }
 
 /// The recipe's last lines, which apply the local limit.
-fn local_rule() -> &'static str {
+pub(super) fn local_rule() -> &'static str {
     let rules = block(PAGE, "haproxy", "frontend");
     &rules[rules.find("    # While the node is silent").expect("the comment")..]
 }
@@ -180,13 +180,13 @@ fn a_caller_who_hangs_up_does_not_skip_the_queue() {
 }
 
 /// The lines of `page` for queues, and then [`LAST_RULE`].
-pub(super) fn queue(page: &str) -> String {
+fn queue(page: &str) -> String {
     replaced(block(page, "haproxy", "queue"), &[(INSTALLED, SHIPPED)]) + LAST_RULE
 }
 
 /// Asserts that the second request under [`QUEUE`] waits for its turn.
 #[track_caller]
-pub(super) fn assert_queues(proxy: &Proxy) {
+fn assert_queues(proxy: &Proxy) {
     let stopwatch = Stopwatch::start();
     assert_eq!([(); 2].map(|()| proxy.connection().get("/slow").status), [200; 2]);
     assert!(stopwatch.elapsed_ms() >= 990);

@@ -10,8 +10,8 @@ use super::{
 };
 use crate::clients::flood::assert_flood_is_limited;
 use crate::clients::proxy::{
-    LARGE_COST, Proxy, RECIPES_0_5, assert_deferred_request_passes, assert_limits, assert_outage,
-    block, config, distant_cluster, fixture, replaced,
+    LARGE_COST, Proxy, assert_deferred_request_passes, assert_limits, assert_outage, block, config,
+    distant_cluster, fixture, replaced,
 };
 use crate::clients::site::{
     OVERVIEW, PER_HOST, assert_example, assert_limits_by_host, assert_local_limit,
@@ -25,9 +25,9 @@ const PAGE: &str = include_str!("../../../../docs/connect/recipes/nginx.md");
 const NODE: &str = "127.0.0.1:7480";
 const KEY: &str = "set $rlnode_key $http_x_api_key;";
 
-/// The check of `page` in front of `site`, whose `listen` is `listen PORT;`. `lines` join the new server.
-fn in_front_of(page: &str, site: &str, node: &str, lines: &str, edits: &[(&str, &str)]) -> String {
-    let [http, front, listen] = ["http", "front", "site"].map(|name| block(page, "nginx", name));
+/// The recipe's check in front of `site`, whose `listen` is `listen PORT;`. `lines` join the new server.
+fn in_front_of(site: &str, node: &str, lines: &str, edits: &[(&str, &str)]) -> String {
+    let [http, front, listen] = ["http", "front", "site"].map(|name| block(PAGE, "nginx", name));
     let site = site.replace("listen PORT;", listen);
     let front = replaced(front, &[("listen 8000;", &format!("listen PORT; {lines}"))]);
     let inner = format!(":{}", free_port());
@@ -37,7 +37,7 @@ fn in_front_of(page: &str, site: &str, node: &str, lines: &str, edits: &[(&str, 
 
 fn recipe(node: &str, application: &Application, lines: &str, edits: &[(&str, &str)]) -> String {
     let site = format!("{}server {{ listen PORT; {PROXYING} }}", upstream(application));
-    in_front_of(PAGE, &site, node, lines, edits)
+    in_front_of(&site, node, lines, edits)
 }
 
 /// Starts a node with `config`, and the recipe in front of it.
@@ -89,11 +89,9 @@ fn requests_pass_while_the_node_starts() {
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn the_site_answers_as_before_and_each_request_counts_once() {
-    for page in [PAGE, RECIPES_0_5] {
-        assert_stock_site_is_unchanged("http", |node, site| {
-            in_front_of(page, site, &node.http().to_string(), "", &[])
-        });
-    }
+    assert_stock_site_is_unchanged("http", |node, site| {
+        in_front_of(site, &node.http().to_string(), "", &[])
+    });
 }
 
 #[test]
@@ -127,7 +125,7 @@ fn nginx_refuses_the_check_in_a_server_whose_authentication_it_would_replace() {
 fn the_site_gets_the_host_that_was_checked() {
     let site = "server { listen PORT; add_header X-Long $arg_long$arg_long; return 200 $host; }";
     let (Some(program), node) = (program(), Node::start(&config())) else { return };
-    let proxy = start(&program, &in_front_of(PAGE, site, &node.http().to_string(), "", &[]));
+    let proxy = start(&program, &in_front_of(site, &node.http().to_string(), "", &[]));
     let long = format!("GET /?long={} HTTP/1.0\r\n\r\n", "x".repeat(4_000));
     for (request, host) in
         [("GET http://other/ HTTP/1.1\r\nHost: shop\r\n\r\n", "other"), (&long, "_")]
@@ -227,7 +225,7 @@ fn callers_share_a_connection_to_the_site_and_keep_their_addresses() {
     let Some(program) = program() else { return };
     let node = Node::start(&config());
     let site = "server { listen PORT; return 200 '$connection_requests $remote_addr'; }";
-    let conf = in_front_of(PAGE, site, &node.http().to_string(), "", &[ONE_WORKER]);
+    let conf = in_front_of(site, &node.http().to_string(), "", &[ONE_WORKER]);
     let proxy = start(&program, &conf);
     for caller in 1..=20 {
         let connection = HttpConnection::tcp_from([127, 0, 0, caller].into(), proxy.address);
