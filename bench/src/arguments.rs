@@ -10,8 +10,6 @@ use sim::SimAlgorithm;
 pub(crate) const RATE_MAX: u64 = 1_000_000_000;
 /// The most repetitions of a measurement.
 pub(crate) const RUNS_MAX: u64 = 99;
-/// The most keys of `growth`, `memory` and `flood`.
-pub(crate) const MANY_KEYS_MAX: u64 = 100_000_000;
 /// The most threads of a load.
 pub(crate) const THREADS_MAX: u64 = 64;
 /// The values that a node accepts for `sync_interval`.

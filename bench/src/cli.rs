@@ -5,8 +5,7 @@ use clap::{Args, Parser, Subcommand};
 
 use crate::command::in_process::InProcessOptions;
 use crate::command::{
-    abuse, added, busy, customers, exact, fleet, flood, growth, idle, in_process, load, member,
-    memory, overshoot, reservations, storage, sync, top,
+    added, busy, exact, flood, in_process, load, overshoot, reservations, storage, sync,
 };
 use crate::report::{Output, OutputOptions, Report};
 use crate::server::EchoOptions;
@@ -25,51 +24,27 @@ pub(crate) struct Cli {
 pub(crate) enum Command {
     /// Time per check of rlnode, governor and rateguard, alternately in one process
     Core(InProcessOptions),
-    /// Instructions per check, counted by callgrind
-    Instructions(InProcessOptions),
     /// Throughput, latency and CPU per check for each listener, and memory per key
     Load(Box<Measured<load::LoadOptions>>),
-    /// CPU per check and memory per key of a cluster member, next to a standalone node
-    Member(Measured<member::MemberCostOptions>),
-    /// Startup time, and the memory, CPU and wake-ups of a node without load
-    Idle(Measured<idle::IdleOptions>),
     /// File size, startup time, CPU and latency of a node with storage
     Storage(Measured<storage::StorageOptions>),
     /// CPU and memory per reservation, on a standalone node, a member and its peer
     Reservations(Measured<reservations::ReservationOptions>),
-    /// Load time, memory, CPU per check and the longest check for a table of customers
-    Customers(Measured<customers::CustomersOptions>),
-    /// CPU per check with and without the heavy hitters of `rlnode top`
-    Top(Measured<top::TopOptions>),
     /// Latency and throughput of an exact limit, next to a Valkey that syncs each write
     Exact(Measured<exact::ExactOptions>),
-    /// The longest check while tables grow, in CPU time and wall time
-    Growth(Measured<growth::GrowthOptions>),
-    /// Table memory and resident memory per key under each algorithm
-    Memory(Measured<memory::MemoryOptions>),
     /// The behaviour of a node that gets more keys than fit under its memory cap
     Flood(Measured<flood::FloodOptions>),
     /// Overshoot and utilisation of a cluster under various workloads and faults
     Overshoot(Box<Measured<overshoot::OvershootOptions>>),
-    /// Needless denials, overshoot and cost of a cluster under many keys
-    Fleet(Measured<fleet::FleetBenchOptions>),
     /// Both errors and the CPU of local and balanced limits, on healthy and on throttled members
     Busy(Measured<busy::BusyOptions>),
-    /// Bandwidth, CPU and delay of replication, and the cost of a large cluster to one member
+    /// The cost of a large cluster to one real member, whose peers are scripted
     Sync(Measured<sync::SyncOptions>),
-    /// The latency that a check adds to a request through nginx or Envoy
+    /// CPU per request of gateways with their node, next to their own limiters
     Added(Measured<added::AddedOptions>),
-    /// The effect of idle connections and garbage on a well-behaved client
-    Abuse(Measured<abuse::AbuseOptions>),
     /// The child process of `load --echo`
     #[command(hide = true)]
     Echo(EchoOptions),
-    /// The child process of `memory`, which measures one algorithm
-    #[command(hide = true)]
-    MemoryOf(memory::MemoryOfOptions),
-    /// The child process of `sync`, which runs the peers
-    #[command(hide = true)]
-    SyncPeers(sync::SyncPeersOptions),
 }
 
 /// The options of a command that prints a report.
@@ -94,34 +69,17 @@ impl Command {
     /// Fails if it cannot measure.
     pub(crate) fn run(self) -> Result<Output, BenchError> {
         match self {
-            Self::Core(options) => Err(in_process::exec("core", &options)),
-            Self::Instructions(options) => Err(in_process::exec("instructions", &options)),
+            Self::Core(options) => Err(in_process::exec(&options)),
             Self::Load(it) => it.by(load::run),
-            Self::Member(it) => it.by(member::run),
-            Self::Idle(it) => it.by(idle::run),
             Self::Storage(it) => it.by(storage::run),
             Self::Reservations(it) => it.by(reservations::run),
-            Self::Customers(it) if it.options.settings => it.by(customers::settings::run),
-            Self::Customers(it) => it.by(customers::run),
-            Self::Top(it) => it.by(top::run),
             Self::Exact(it) => it.by(exact::run),
-            Self::Growth(it) => it.by(growth::run),
-            Self::Memory(it) => it.by(memory::run),
             Self::Flood(it) => it.by(flood::run),
             Self::Overshoot(it) => it.by(overshoot::run),
-            Self::Fleet(it) => it.by(fleet::run),
             Self::Busy(it) => it.by(busy::run),
-            Self::Sync(it) if !it.options.sizing.hosts.is_empty() => it.by(sync::sizing::run),
             Self::Sync(it) => it.by(sync::run),
-            Self::Added(it) if it.options.cpu => it.by(added::cpu::run),
             Self::Added(it) => it.by(added::run),
-            Self::Abuse(it) => it.by(abuse::run),
             Self::Echo(options) => Err(options.serve()),
-            Self::MemoryOf(options) => {
-                memory::run_child(&options).map(|text| Output { text, holds: true })
-            }
-            Self::SyncPeers(options) => sync::run_peers(&options.folder)
-                .map(|()| Output { text: String::new(), holds: true }),
         }
     }
 }
@@ -135,16 +93,6 @@ mod tests {
     #[test]
     fn the_definition_is_sound() {
         Cli::command().debug_assert();
-    }
-
-    #[test]
-    fn the_listener_flag_has_an_alias() {
-        for command in ["load", "added", "abuse"] {
-            let parse = |flag| {
-                format!("{:?}", Cli::try_parse_from(["rlbench", command, flag, "http"]).unwrap())
-            };
-            assert_eq!(parse("--door"), parse("--listener"));
-        }
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! `rlbench`: benchmarks of real nodes and of the limiter's tables. Each report states its method
+//! `rlbench`: benchmarks of real nodes and of the limiter. Each report states its method
 //! along with its figures. The load generator and the local cluster are those of `crates/tools/load-test`.
 //!
 //! Each module imports only those below it:
@@ -31,7 +31,7 @@ use self::cli::Cli;
 use self::report::Output;
 
 fn main() -> ExitCode {
-    // Use the node's allocator settings, so that `growth` and `memory` match a real node.
+    // The scripted peers of `sync` must keep up with a real node, so they get its allocator.
     allocator::configure()
         .map_err(|error| BenchError::because("cannot configure the allocator", error))
         .and_then(|()| Cli::parse().command.run())

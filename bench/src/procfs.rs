@@ -103,18 +103,9 @@ fn status_bytes(pid: Pid, field: &str) -> Result<u64, BenchError> {
         .ok_or_else(|| BenchError::new(format!("`{path}` has no {field}: the process exited")))
 }
 
-/// CPU time and wake-ups of one or more threads.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct ThreadActivity {
-    /// Time on a CPU.
-    pub(crate) cpu_ns: u64,
-    /// Voluntary context switches. A thread wakes up once after each.
-    pub(crate) wakeups: u64,
-}
-
-/// The activity of each live thread of a process since the thread's start.
+/// The CPU time of each live thread of a process since the thread's start.
 #[derive(Debug)]
-pub(crate) struct ProcessActivity(BTreeMap<PathBuf, ThreadActivity>);
+pub(crate) struct ProcessActivity(BTreeMap<PathBuf, u64>);
 
 impl ProcessActivity {
     /// Reads the threads of `pid`.
@@ -126,28 +117,20 @@ impl ProcessActivity {
         let listing = fs::read_dir(&tasks).map_err(|error| BenchError::because(&tasks, error))?;
         // A thread may end between the listing and the reading.
         let threads = listing.flatten().filter_map(|entry| {
-            let read = |file| fs::read_to_string(entry.path().join(file)).ok();
-            let cpu_ns = parse_schedstat(&read("schedstat")?)?;
-            let wakeups =
-                status_field(&read("status")?, "voluntary_ctxt_switches")?.parse().ok()?;
-            Some((entry.path(), ThreadActivity { cpu_ns, wakeups }))
+            let schedstat = fs::read_to_string(entry.path().join("schedstat")).ok()?;
+            Some((entry.path(), parse_schedstat(&schedstat)?))
         });
         let threads: BTreeMap<_, _> = threads.collect();
-        if threads.values().all(|thread| thread.cpu_ns == 0) {
+        if threads.values().all(|&cpu_ns| cpu_ns == 0) {
             return Err(BenchError::new(format!("{tasks}/*/schedstat has no times")));
         }
         Ok(Self(threads))
     }
 
     /// Sums the increase since `before`. A thread that exited in between counts as zero.
-    pub(crate) fn since(&self, before: &Self) -> ThreadActivity {
-        let mut sum = ThreadActivity::default();
-        for (thread, now) in &self.0 {
-            let before = before.0.get(thread).copied().unwrap_or_default();
-            sum.cpu_ns += now.cpu_ns.saturating_sub(before.cpu_ns);
-            sum.wakeups += now.wakeups.saturating_sub(before.wakeups);
-        }
-        sum
+    pub(crate) fn cpu_ns_since(&self, before: &Self) -> u64 {
+        let earlier_ns = |thread| before.0.get(thread).copied().unwrap_or_default();
+        self.0.iter().map(|(thread, now_ns)| now_ns.saturating_sub(earlier_ns(thread))).sum()
     }
 }
 
@@ -177,14 +160,6 @@ impl MachineTime {
         Self {
             idle: self.idle.saturating_sub(before.idle),
             total: self.total.saturating_sub(before.total),
-        }
-    }
-
-    /// Returns the sum of both times.
-    pub(crate) fn plus(self, other: Self) -> Self {
-        Self {
-            idle: self.idle.saturating_add(other.idle),
-            total: self.total.saturating_add(other.total),
         }
     }
 
@@ -298,12 +273,10 @@ mod tests {
     #[test]
     fn a_thread_that_exits_does_not_hide_the_activity_of_others() {
         let process = |threads: [(&str, u64); 2]| {
-            let thread =
-                |(id, n)| (PathBuf::from(id), ThreadActivity { cpu_ns: 10 * n, wakeups: n });
-            ProcessActivity(threads.map(thread).into())
+            ProcessActivity(threads.map(|(id, cpu_ns)| (PathBuf::from(id), cpu_ns)).into())
         };
-        let increase = process([("1", 7), ("3", 1)]).since(&process([("1", 5), ("2", 100)]));
-        assert_eq!(increase, ThreadActivity { cpu_ns: 30, wakeups: 3 });
+        let increase = process([("1", 7), ("3", 1)]).cpu_ns_since(&process([("1", 5), ("2", 100)]));
+        assert_eq!(increase, 3);
     }
 
     #[test]
@@ -329,7 +302,6 @@ mod tests {
         assert_eq!(time, MachineTime { idle: 107, total: 200 });
         let later = MachineTime { idle: 137, total: 300 }.since(time);
         assert_eq!(later.idle_permille(), 300);
-        assert_eq!(later.plus(time).total, 300);
         assert_eq!(MachineTime::default().idle_permille(), 0);
         assert_eq!(parse_stat("cpu  1 2\n"), None);
         assert_eq!(parse_stat("cpu  1 2 3 x 5\n"), None);

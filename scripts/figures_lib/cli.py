@@ -2,7 +2,7 @@
 
 Needs `dist` binaries, the programs that bench/README.md lists, and a quiet Linux
 machine. The sections of the page take about fourteen minutes. One without stored
-results keeps its text. Any other section is measured only if named, and is printed.
+results keeps its text. The section `build` is measured only if named, and is printed.
 Exits with 1 if the page lacks a required measurement. If any run is broken, it exits
 with 1 and leaves the page as it is.
 """
@@ -11,18 +11,16 @@ import argparse
 import time
 from pathlib import Path
 
-from . import accuracy, build, cost, fleet, interfaces, performance, replay, simulation
+from . import accuracy, build, fleet, interfaces, performance, simulation
 from .page import NOT_MEASURED, ExistingPage, Reader, Section, paragraph
 from .runner import BROKEN_LINE, ROOT, Runner, Store, log
 
 SECTIONS = [
     *interfaces.SECTIONS,
     *performance.SECTIONS,
-    *cost.SECTIONS,
     *accuracy.SECTIONS,
     *fleet.SECTIONS,
     *simulation.SECTIONS,
-    *replay.SECTIONS,
     *build.SECTIONS,
 ]
 BY_NAME = {section.name: section for section in SECTIONS}
@@ -62,7 +60,6 @@ def parse_arguments() -> argparse.Namespace:
         ("--binaries", "target/dist", "folder of rlnode and the benchmarks"),
         ("--results", "target/figures", "folder of the raw results"),
         ("--output", "docs/internals/figures.md", "page to write"),
-        ("--rateguard", "bench/rateguard/target/release/rateguard-node", "optional"),
     ):
         parser.add_argument(
             flag,
@@ -135,9 +132,7 @@ def main() -> int:
     options = parse_arguments()
     store = Store(options.results)
     envoy = options.envoy.absolute() if options.envoy else None
-    runner = Runner(
-        store, options.binaries.absolute(), envoy, options.rateguard.absolute()
-    )
+    runner = Runner(store, options.binaries.absolute(), envoy)
     for section in SECTIONS:
         if section.name in options.sections:
             measure(section, runner, resume=options.resume)

@@ -2,22 +2,6 @@
 
 from .page import Section
 
-LAN = "--members 3,8"
-# Two CPUs carry 16 members only under a lighter load.
-LARGE_LAN = "--members 16 --rate 100"
-DISTANT = "--members 3,9 --round-trip 40ms,150ms"
-NEW_KEYS = "rlbench fleet new-keys --limit 5/15m,10/s"
-BURSTS = "rlbench fleet bursts --seconds 3"
-LATENCY = (
-    "rlbench fleet zipf --limit 10/s,100/s --rate 5000 --max-wait node"
-    " --seconds 3 --runs 3"
-)
-COMMANDS = [
-    f"{NEW_KEYS} --members 3,8,16",
-    f"{NEW_KEYS} {DISTANT}",
-    *(f"{BURSTS} {clusters}" for clusters in (LAN, LARGE_LAN, DISTANT)),
-    LATENCY,
-]
 BUSY = "rlbench busy --redis-server redis-server"
 BUSY_COMMANDS = [
     # Two CPUs carry the balanced limits of 16 members only under a lighter load.
@@ -38,17 +22,6 @@ SIZING_COMMANDS = [
 
 
 SECTIONS = [
-    Section(
-        "Fleet",
-        """Real nodes get single checks of many keys, 300 per second and loaded node
-        unless the command gives a rate. `new-keys` loads one node. `zipf` loads all
-        nodes, and `bursts` adds new keys that use up to their burst. Callers wait for
-        up to 50 ms and four round trips, except in the last table. Needless denials
-        are in % of the checks of keys that never exceed their limit. Batches, hot
-        buckets and CPU are means per node. A run does not count if it saturates the
-        machine. [bench/README.md](../../bench/README.md#fleet) has the method.""",
-        COMMANDS,
-    ),
     Section(
         "Busy hosts",
         """Real members get single checks with the default wait: a third each of first
@@ -73,7 +46,7 @@ SECTIONS = [
         lower bound if the scripted peers fell behind first. In the last, the hosts
         count a flood of ten million keys in all three limits by sampling, and
         `standalone` is a node that gets the checks of one host and shares nothing.
-        [bench/README.md](../../bench/README.md#scripted-peers) has the method.""",
+        [bench/README.md](../../bench/README.md#sync) has the method.""",
         SIZING_COMMANDS,
     ),
 ]

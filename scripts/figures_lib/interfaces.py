@@ -15,8 +15,8 @@ ONE_CPU = f"rlbench load --listener udp,unix,redis,auth --echo --pin 0:0 {LOAD}"
 TWO_CPUS = f"rlbench load --listener udp,unix --pin 0:1 {LOAD}"
 CLIENTS = "scripts/figures interfaces"
 ADDED = "--phase 300ms --keys 100000 --pin 0:1 --json"
-GATEWAYS = f"{NGINX_MODULE} rlbench added --cpu --pairs 7 {ADDED}"
-ENVOY = f"rlbench added --cpu --front envoy --pairs 5 {ADDED}"
+GATEWAYS = f"{NGINX_MODULE} rlbench added --pairs 7 {ADDED}"
+ENVOY = f"rlbench added --front envoy --pairs 5 {ADDED}"
 
 LISTENERS = {
     "udp": "frames, UDP",
@@ -27,7 +27,7 @@ LISTENERS = {
 # For these styles of a speed program, `batch` is the number of calls in flight.
 CONCURRENT = ("concurrent", "tower")
 SERVERS = {"redis": "Redis script", "echo": "echo server"}
-# The sites of `rlbench added --cpu`, each with its name and its alternatives.
+# The sites of `rlbench added`, each with its name and its alternatives.
 RECIPES = {
     "nginx-module": ("module", "nginx-limit-req", "nginx-redis"),
     "nginx-policy": ("module, 8 limits", "nginx-limit-req"),

@@ -20,21 +20,7 @@ NGINX_MODULE = "scripts/nginx-module"
 
 # Exit status 1 of these benchmarks means a missed target. That is a result, and a retry
 # would select the better figure. For every other command it means a broken run.
-WITH_TARGETS = tuple(
-    f"rlbench {name}"
-    for name in (
-        "abuse",
-        "added",
-        "busy",
-        "core",
-        "exact",
-        "fleet",
-        "flood",
-        "growth",
-        "member",
-        "sync --ceiling",
-    )
-)
+WITH_TARGETS = ("rlbench added", "rlbench busy", "rlbench sync --ceiling")
 # Whatever the exit status, a run is broken if it prints such a line.
 BROKEN_LINE = re.compile(
     r"^\W*(?:BROKEN|MISSED|STUCK)\b.*|^\|.*\b(?:inf|nan|NaN)\b.*", re.MULTILINE
@@ -99,7 +85,6 @@ class Runner:
     store: Store
     binaries: Path
     envoy: Path | None
-    rateguard: Path
 
     def measure(self, command: str, procedure: Procedure | None = None) -> None:
         words = command.split()
@@ -114,8 +99,6 @@ class Runner:
                 self.store.path(command).unlink(missing_ok=True)
                 return
             arguments += ["--envoy", str(self.envoy)]
-        if "rateguard" in command and self.rateguard.exists():
-            arguments += ["--rateguard", str(self.rateguard)]
         for _ in range(ATTEMPTS):
             started = time.monotonic()
             status, stdout, stderr = (

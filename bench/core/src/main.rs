@@ -1,11 +1,10 @@
-//! The program behind `rlbench core` and `rlbench instructions`. It calls limiters directly, without
-//! sockets. It is separate from `rlbench`, so that the project never has to build other limiters.
+//! The program behind `rlbench core`. It calls limiters directly, without sockets. It is separate
+//! from `rlbench`, so that the project never has to build other limiters.
 #![expect(clippy::float_arithmetic, reason = "floats only report figures and decide no request")]
 
 mod case;
 mod clock;
 mod competitor;
-mod instructions;
 mod keys;
 #[path = "../../src/report/mod.rs"]
 mod report;
@@ -28,11 +27,6 @@ type CoreResult<T> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
 enum CoreCommand {
     /// Time per check of rlnode, governor and rateguard, alternately in one process
     Core(timing::TimingOptions),
-    /// Instructions per check, counted by callgrind
-    Instructions(instructions::InstructionOptions),
-    /// The child process of `instructions`, which runs under callgrind
-    #[command(hide = true)]
-    InstructionsOf(instructions::CountedRun),
 }
 
 fn main() -> ExitCode {
@@ -43,11 +37,6 @@ fn main() -> ExitCode {
 }
 
 fn run(command: CoreCommand) -> CoreResult<ExitCode> {
-    match command {
-        CoreCommand::Core(options) => Ok(options.output.render(&timing::run(&options)?).print()),
-        CoreCommand::Instructions(options) => {
-            Ok(options.output.render(&instructions::run(&options)?).print())
-        }
-        CoreCommand::InstructionsOf(run) => run.execute().map(|()| ExitCode::SUCCESS),
-    }
+    let CoreCommand::Core(options) = command;
+    Ok(options.output.render(&timing::run(&options)?).print())
 }

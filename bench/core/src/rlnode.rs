@@ -13,7 +13,7 @@ use crate::keys::KeyList;
 use crate::variant::Variant;
 
 /// The default `sync_interval` of a member.
-pub(crate) const SYNC_INTERVAL_NS: u64 = 200_000_000;
+const SYNC_INTERVAL_NS: u64 = 200_000_000;
 /// Requests in a batch.
 const BATCH: usize = 16;
 /// A member publishes a sync round in batches of about this many deltas.
@@ -67,16 +67,6 @@ impl RlnodeLimiter {
             });
         }
         admitted
-    }
-
-    /// Does the work of [`Self::check`] without calling the limiter.
-    pub(crate) fn run_harness(&self, keys: &KeyList, clock: impl Fn() -> u64) {
-        let call = |_: &[Request<'_>]| _ = black_box(clock());
-        if self.variant.is_batched() {
-            self.for_each_call::<BATCH>(keys, call);
-        } else {
-            self.for_each_call::<1>(keys, call);
-        }
     }
 
     /// Passes requests for `keys` to `call`, `N` at a time. A request is large, so each is built

@@ -4,10 +4,9 @@ use std::process::{Command, Output};
 
 use serde_json::Value;
 
-/// Runs the program with a `PATH` that has no valgrind.
 fn run(arguments: &str) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_rlbench-core"));
-    command.args(arguments.split(' ')).env("PATH", "").output().expect("the program starts")
+    command.args(arguments.split(' ')).output().expect("the program starts")
 }
 
 #[test]
@@ -20,24 +19,4 @@ fn a_case_compares_its_variants_and_its_goal_sets_the_exit_status() {
     assert!(variants.iter().all(|it| it["ratios"]["rateguard"].as_f64().unwrap() > 0.0));
     let [goal] = report["goals"].as_array().unwrap().as_slice() else { panic!("{report:#}") };
     assert_eq!(output.status.code(), Some(i32::from(goal["is_met"] == false)));
-}
-
-#[test]
-fn the_counted_runs_admit_every_check() {
-    for counted in ["batch harness", "window checks", "per-request checks", "member sync"] {
-        let output = run(&format!("instructions-of {counted}"));
-        assert!(output.status.success(), "{counted}: {output:?}");
-    }
-}
-
-#[test]
-fn says_why_it_cannot_count() {
-    for (arguments, reason) in [
-        ("instructions", "cannot start `valgrind`"),
-        ("instructions-of rateguard checks", "`rateguard` is not rlnode"),
-    ] {
-        let output = run(arguments);
-        assert_eq!(output.status.code(), Some(2));
-        assert!(String::from_utf8_lossy(&output.stderr).contains(reason), "{output:?}");
-    }
 }

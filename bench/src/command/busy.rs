@@ -224,13 +224,13 @@ impl BusyOptions {
         let script = |digest: &str| BucketScript::per_second(digest, 10, 10);
         let redis = Server::start_redis_with(RedisConfig::plain(program), script)?;
         let pid = redis.pid().expect("the bench has started it");
-        let targets = vec![redis.target(LoadListener::Tcp).expect("it has a port"); members];
+        let targets = vec![redis.target(LoadListener::Redis).expect("it has a port"); members];
         let phase = |frames: &[ScheduledFrame]| {
             let before = ProcessActivity::of(pid)?;
             let started_ns = clock::now_ns();
             let seen = play(frames, &targets, started_ns)?;
             clock::wait_until(started_ns + self.seconds * NS_PER_S);
-            Ok::<_, BenchError>((seen, ProcessActivity::of(pid)?.since(&before).cpu_ns as f64))
+            Ok::<_, BenchError>((seen, ProcessActivity::of(pid)?.cpu_ns_since(&before) as f64))
         };
         let (_, idle_ns) = phase(&[])?;
         let (seen, cpu_ns) = phase(frames)?;
@@ -363,7 +363,7 @@ fn play(
     started_ns: u64,
 ) -> Result<Vec<FrameRecord>, BenchError> {
     let endpoints = (0..MIX.len()).map(|index| format!("GET /{index}")).collect();
-    let names = RequestNames { endpoints, prefix: "busy-".into(), max_wait_us: None };
+    let names = RequestNames { endpoints, prefix: "busy-".into() };
     playback::run(frames, targets, &names, started_ns)
 }
 

@@ -163,7 +163,7 @@ fn measure(
     let tally = client.run_for(options.duration)?;
     let mut cpu_ns = 0;
     for (pid, before) in pids.iter().zip(&before) {
-        cpu_ns += ProcessActivity::of(*pid)?.since(before).cpu_ns;
+        cpu_ns += ProcessActivity::of(*pid)?.cpu_ns_since(before);
     }
     if tally.denied + tally.failed > 0 {
         return Err(BenchError::new(format!(

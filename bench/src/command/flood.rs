@@ -17,13 +17,14 @@ use bench::pin::Pins;
 use clap::Args;
 use serde::Serialize;
 
-use crate::arguments::MANY_KEYS_MAX;
 use crate::procfs::Machine;
 use crate::report::table::decimals;
 use crate::report::{Page, Report, Table};
 use crate::server::{LoadLimit, LoadListener, NodeConfig, Server};
 use crate::traffic::{LoadTally, Shape, SteadyClient, Until};
 
+/// The most keys of a flood.
+const KEYS_MAX: u64 = 100_000_000;
 /// Checks in each frame of the flood.
 const BATCH: u64 = 64;
 /// Frames of the flood in flight.
@@ -50,7 +51,7 @@ const NS_PER_US: f64 = 1e3;
 pub(crate) struct FloodOptions {
     /// Distinct keys of the flood: up to 100000000
     #[arg(long, default_value_t = 20_000_000, value_name = "N",
-          value_parser = clap::value_parser!(u64).range(1..=MANY_KEYS_MAX))]
+          value_parser = clap::value_parser!(u64).range(1..=KEYS_MAX))]
     pub(crate) keys: u64,
     /// Memory that the node may use for its tables, in MiB
     #[arg(long, default_value_t = 256, value_name = "MIB",

@@ -1,5 +1,5 @@
-//! `rlbench core` and `rlbench instructions`: hands over to the program in `bench/core`, which links
-//! the other limiters and therefore has its own workspace.
+//! `rlbench core`: hands over to the program in `bench/core`, which links the other limiters and
+//! therefore has its own workspace.
 
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
@@ -22,12 +22,12 @@ pub(crate) struct InProcessOptions {
 }
 
 /// Replaces this process with the program next to it. Returns only if that fails.
-pub(crate) fn exec(command: &str, options: &InProcessOptions) -> BenchError {
+pub(crate) fn exec(options: &InProcessOptions) -> BenchError {
     let program = match std::env::current_exe() {
         Ok(own) => own.with_file_name(PROGRAM),
         Err(error) => return BenchError::because(format!("cannot find {PROGRAM}"), error),
     };
-    let error = Command::new(&program).arg(command).args(&options.arguments).exec();
+    let error = Command::new(&program).arg("core").args(&options.arguments).exec();
     let program = program.display();
     BenchError::new(format!("cannot start `{program}`: {error}; build it with `{BUILD}`"))
 }
@@ -39,7 +39,7 @@ mod tests {
 
     #[test]
     fn says_how_to_build_a_missing_program() {
-        let error = exec("core", &InProcessOptions { arguments: Vec::new() });
+        let error = exec(&InProcessOptions { arguments: Vec::new() });
         assert!(error.to_string().contains(BUILD), "{error}");
     }
 }

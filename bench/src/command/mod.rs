@@ -1,20 +1,12 @@
 //! The commands that `cli` lists. Each has its options, a function `run`, and a report.
 
-pub(crate) mod abuse;
 pub(crate) mod added;
 pub(crate) mod busy;
-pub(crate) mod customers;
 pub(crate) mod exact;
-pub(crate) mod fleet;
 pub(crate) mod flood;
-pub(crate) mod growth;
-pub(crate) mod idle;
 pub(crate) mod in_process;
 pub(crate) mod load;
-pub(crate) mod member;
-pub(crate) mod memory;
 pub(crate) mod overshoot;
 pub(crate) mod reservations;
 pub(crate) mod storage;
 pub(crate) mod sync;
-pub(crate) mod top;

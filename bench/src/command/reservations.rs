@@ -80,7 +80,7 @@ struct ReservationCost {
 /// # Errors
 /// Fails if a node does not start or does not accept a call, or if the run does not count.
 pub(crate) fn run(options: &ReservationOptions) -> Result<ReservationReport, BenchError> {
-    let pair = NodePair::start_with(options.rlnode.as_deref(), options.pin.as_ref(), LIMITS)?;
+    let pair = NodePair::start(options.rlnode.as_deref(), options.pin.as_ref(), LIMITS)?;
     if let Some(pins) = &options.pin {
         pins.client.pin_this_thread()?;
     }
@@ -201,7 +201,7 @@ fn cpu_ns_of<const N: usize>(
     let before = each(nodes, |node| ProcessActivity::of(node.pid()))?;
     work()?;
     let after = each(nodes, |node| ProcessActivity::of(node.pid()))?;
-    Ok(std::array::from_fn(|node| after[node].since(&before[node]).cpu_ns))
+    Ok(std::array::from_fn(|node| after[node].cpu_ns_since(&before[node])))
 }
 
 fn each<T, const N: usize>(

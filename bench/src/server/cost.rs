@@ -8,19 +8,13 @@ use serde::Serialize;
 
 use crate::procfs::{MachineTime, ProcessActivity};
 
-/// The cost of one run. Rates and gauges are means over the nodes, including those without load.
+/// The cost of one run. Rates are means over the nodes, including those without load.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub(crate) struct NodeFigures {
     /// The checks that the nodes count as deferred, in percent of all decided checks.
     pub(crate) deferred_percent: f64,
     /// Batches that a node sent. Each goes to every peer.
     pub(crate) batches_per_s: f64,
-    /// Bytes that a node sent to all its peers, excluding the overhead of QUIC and UDP.
-    pub(crate) bytes_per_s: f64,
-    /// Datagrams that a node sent to all its peers, if a relay counted them.
-    pub(crate) datagrams_per_s: Option<f64>,
-    /// Hot buckets at the end of the load.
-    pub(crate) hot_buckets: f64,
     /// CPU time of a node, in percent of one CPU.
     pub(crate) cpu_percent: f64,
     /// Partitions, resyncs and joins of all nodes.
@@ -34,7 +28,6 @@ pub(crate) struct NodeFigures {
 pub(crate) struct ClusterReading {
     at_ns: u64,
     machine: MachineTime,
-    datagrams: Option<u64>,
     nodes: Vec<NodeReading>,
 }
 
@@ -43,9 +36,7 @@ struct NodeReading {
     activity: ProcessActivity,
     deferred: u64,
     batches: u64,
-    bytes: u64,
     splits: u64,
-    hot_buckets: u64,
 }
 
 impl ClusterReading {
@@ -57,7 +48,6 @@ impl ClusterReading {
         Ok(Self {
             at_ns: clock::now_ns(),
             machine: MachineTime::now()?,
-            datagrams: cluster.relayed().map(|(datagrams, _)| datagrams),
             nodes: cluster.nodes().iter().map(NodeReading::of).collect::<Result<_, _>>()?,
         })
     }
@@ -70,16 +60,11 @@ impl ClusterReading {
         };
         let node_ns = (self.at_ns - before.at_ns) * self.nodes.len() as u64;
         let per_s = |count: u64| count as f64 * NS_PER_S as f64 / node_ns as f64;
-        let cpu_ns = pairs().map(|(now, before)| now.activity.since(&before.activity).cpu_ns).sum();
-        let hot_buckets: u64 = self.nodes.iter().map(|node| node.hot_buckets).sum();
-        let datagrams = self.datagrams.zip(before.datagrams);
+        let cpu_ns = pairs().map(|(now, before)| now.activity.cpu_ns_since(&before.activity)).sum();
         let machine = self.machine.since(before.machine);
         NodeFigures {
             deferred_percent: percent(increase(|node| node.deferred), checks.max(1)),
             batches_per_s: per_s(increase(|node| node.batches)),
-            bytes_per_s: per_s(increase(|node| node.bytes)),
-            datagrams_per_s: datagrams.map(|(now, before)| per_s(now - before)),
-            hot_buckets: hot_buckets as f64 / self.nodes.len() as f64,
             cpu_percent: percent(cpu_ns, node_ns),
             splits: increase(|node| node.splits),
             idle_percent: percent(machine.idle, machine.total),
@@ -95,9 +80,7 @@ impl NodeReading {
             activity: ProcessActivity::of(node.pid())?,
             deferred: value("held_total")?,
             batches: value("batches_total{direction=\"sent\"}")?,
-            bytes: value("bytes_total{direction=\"sent\"}")?,
             splits: value("splits_total")? + value("heals_total")? + value("joins_total")?,
-            hot_buckets: value("motions")?,
         })
     }
 }

@@ -2,7 +2,6 @@
 
 mod cost;
 mod echo;
-pub(crate) mod nginx;
 mod node;
 mod pair;
 mod preload;
@@ -13,7 +12,7 @@ use std::time::Duration;
 
 use bench::error::BenchError;
 use bench::local::{LocalCluster, LocalNode, StatusExcerpt};
-use bench::process::{Folder, Process};
+use bench::process::Process;
 use clap::ValueEnum;
 use rustix::process::Pid;
 use serde::Serialize;
@@ -21,14 +20,14 @@ use serde::Serialize;
 pub(crate) use self::cost::{ClusterReading, NodeFigures};
 pub(crate) use self::echo::EchoOptions;
 pub(crate) use self::node::{GivenNode, NodeConfig};
-pub(crate) use self::pair::{NodePair, wait_for_hold};
+pub(crate) use self::pair::NodePair;
 pub(crate) use self::preload::{PreloadMemory, per_key, preload, preload_from};
 pub(crate) use self::redis::RedisConfig;
 use crate::procfs::{self, ProcessActivity};
 use crate::traffic::LoadTarget;
 
 /// A member gets its keys at this rate. At full speed on two CPUs, it often loses its peers.
-pub(crate) const MEMBER_NEW_KEYS_PER_S: u64 = 150_000;
+const MEMBER_NEW_KEYS_PER_S: u64 = 150_000;
 
 /// A node's default memory cap.
 pub(crate) const DEFAULT_MEMORY_MIB: u64 = 1024;
@@ -67,8 +66,6 @@ pub(crate) enum LoadListener {
     Unix,
     /// Frames over a unix seqpacket socket.
     Seqpacket,
-    /// Frames over TCP.
-    Tcp,
     /// `POST /v1/check` over TCP.
     Http,
     /// The same over a unix socket.
@@ -90,7 +87,6 @@ impl LoadListener {
             Self::Udp => "udp",
             Self::Unix => "unix",
             Self::Seqpacket => "seqpacket",
-            Self::Tcp => "tcp",
             Self::Http => "http",
             Self::HttpUnix => "http-unix",
             Self::Auth => "auth",
@@ -101,11 +97,6 @@ impl LoadListener {
     /// The name of the comparable Redis socket: TCP if this listener uses the network stack.
     pub(crate) fn redis_socket(self) -> &'static str {
         if self.is_unix() { "unix" } else { "tcp" }
-    }
-
-    /// Whether the listener is on TCP, and so can serve TLS.
-    pub(crate) fn is_tcp(self) -> bool {
-        !self.is_unix() && self != Self::Udp
     }
 
     fn is_unix(self) -> bool {
@@ -139,16 +130,6 @@ enum ServerKind {
     Member(LocalCluster),
     Redis(redis::RedisServer),
     Echo(echo::EchoServer),
-    Single(SingleServer),
-}
-
-/// A server that compares with only one of the node's listeners.
-#[derive(Debug)]
-struct SingleServer {
-    process: Process,
-    listener: LoadListener,
-    target: LoadTarget,
-    _folder: Folder,
 }
 
 impl Server {
@@ -165,7 +146,6 @@ impl Server {
             ServerKind::Given(given, _) => given.target(listener),
             ServerKind::Echo(echo) => echo.target(listener),
             ServerKind::Redis(redis) => Some(redis.target(listener.is_unix())),
-            ServerKind::Single(it) => (it.listener == listener).then(|| it.target.clone()),
         }
     }
 
@@ -173,7 +153,6 @@ impl Server {
     pub(crate) fn preload_target(&self) -> LoadTarget {
         match &self.kind {
             ServerKind::Given(given, _) => given.own_target(),
-            ServerKind::Single(it) => it.target.clone(),
             _ => self.target(LoadListener::Unix).expect("a started server has a unix socket"),
         }
     }
@@ -220,7 +199,6 @@ impl Server {
             ServerKind::Given(..) => None,
             ServerKind::Echo(echo) => Some(&echo.process),
             ServerKind::Redis(redis) => Some(&redis.process),
-            ServerKind::Single(it) => Some(&it.process),
         }
     }
 
@@ -266,7 +244,6 @@ impl Server {
             // Dropping the echo server kills it.
             ServerKind::Given(..) | ServerKind::Echo(_) => Ok(()),
             ServerKind::Redis(mut redis) => redis.process.stop(),
-            ServerKind::Single(mut it) => it.process.stop(),
         }
     }
 }

@@ -1,14 +1,12 @@
 //! An rlnode under load, whether the bench has started it or not.
 
-use std::net::{ToSocketAddrs, UdpSocket};
+use std::net::ToSocketAddrs;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
-use std::time::Duration;
 
 use bench::error::BenchError;
 use bench::generator::ServerAddress;
-use bench::keys::Keys;
-use bench::local::{CALLER_TOKEN, LocalNode, NodeSpec, OptionalListener, PROGRAM};
+use bench::local::{LocalNode, NodeSpec, OptionalListener, PROGRAM};
 use bench::pin::{CpuList, Pins};
 use rustix::process::Pid;
 
@@ -16,11 +14,6 @@ use super::pair::{start_members, wait_for_hold};
 use super::{LoadListener, Server, ServerKind};
 use crate::traffic::LoadTarget;
 use crate::traffic::codec::{Codec, PageCodec, RedisCommand};
-
-/// The pause between checks of a node that is starting. It bounds the error of its startup time.
-const PROBE_INTERVAL: Duration = Duration::from_micros(100);
-/// How long such a check waits for its reply, once the node has bound its port.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The configuration of a single node.
 #[derive(Clone, Debug)]
@@ -49,45 +42,25 @@ impl LoadListener {
     /// The address and protocol of this listener of `node`.
     pub(crate) fn of(self, node: &LocalNode) -> LoadTarget {
         let (listeners, unix) = (&node.listeners, &node.listeners.unix);
-        let tcp = |address| ServerAddress::over_tcp(address, node.authority.as_deref());
-        let (http_port, token) = match node.authority {
-            Some(_) => (listeners.https, Some(CALLER_TOKEN)),
-            None => (listeners.http, None),
-        };
-        let http = |address| LoadTarget { address, codec: Codec::Http { token } };
+        let http = |address| LoadTarget { address, codec: Codec::Http };
         match self {
             Self::Udp => LoadTarget::frames(ServerAddress::Udp(listeners.udp)),
             Self::Unix => LoadTarget::frames(ServerAddress::Unix(unix.clone())),
             Self::Seqpacket => {
                 LoadTarget::frames(ServerAddress::Seqpacket(unix.with_extension("seq")))
             }
-            Self::Tcp => LoadTarget::frames(tcp(listeners.tcp)),
-            Self::Http => http(tcp(http_port)),
+            Self::Http => http(ServerAddress::Tcp(listeners.http)),
             Self::HttpUnix => http(ServerAddress::Unix(unix.with_extension("http"))),
             Self::Auth => LoadTarget {
-                address: tcp(http_port),
-                codec: Codec::Get(PageCodec::auth(true, token)),
+                address: ServerAddress::Tcp(listeners.http),
+                codec: Codec::Get(PageCodec::auth()),
             },
             Self::Redis => LoadTarget {
-                address: tcp(listeners.redis),
+                address: ServerAddress::Tcp(listeners.redis),
                 codec: Codec::Command(RedisCommand::Check),
             },
         }
     }
-}
-
-/// Returns the nanoseconds from the start of `node` to its first decision. Call it at once.
-pub(super) fn time_first_answer(node: &LocalNode) -> Result<u64, BenchError> {
-    let LoadTarget { address, codec } = LoadListener::Udp.of(node);
-    let socket = UdpSocket::from(address.connect(PROBE_TIMEOUT)?);
-    let (mut request, mut reply) = (Vec::new(), [0; 512]);
-    codec.encode(&mut request, 1, &mut Keys::sequence(0, 1), 1, 0);
-    node.process.time_until(PROBE_INTERVAL, || {
-        // While the port is closed, `recv` fails at once.
-        let received = socket.send(&request).and_then(|_| socket.recv(&mut reply));
-        let counts = received.ok().and_then(|len| codec.read(&reply[..len], 1).ok()?);
-        counts.is_some_and(|counts| counts.allowed + counts.denied == 1)
-    })
 }
 
 impl Server {
@@ -113,12 +86,6 @@ impl Server {
         Ok(Self { name: "member", version, kind: ServerKind::Member(cluster) })
     }
 
-    /// One listener of `node` as a server, which does not own the process.
-    pub(crate) fn listener_of(node: &LocalNode, listener: LoadListener) -> Self {
-        let address = listener.of(node).address;
-        Self::given_node(GivenNode { listener, address }, Some(node.pid()))
-    }
-
     /// Wraps a running node. With `pid`, the bench can measure its CPU and memory.
     pub(crate) fn given_node(node: GivenNode, pid: Option<Pid>) -> Self {
         Self { name: PROGRAM, version: "unknown".into(), kind: ServerKind::Given(node, pid) }
@@ -142,7 +109,7 @@ impl GivenNode {
         let address = self.address.clone();
         match self.listener {
             LoadListener::Http | LoadListener::HttpUnix => {
-                LoadTarget { address, codec: Codec::Http { token: None } }
+                LoadTarget { address, codec: Codec::Http }
             }
             _ => LoadTarget::frames(address),
         }

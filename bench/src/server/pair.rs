@@ -7,7 +7,6 @@ use bench::error::BenchError;
 use bench::local::{ClusterExcerpt, LocalCluster, LocalClusterConfig, LocalNode, OptionalListener};
 use bench::pin::Pins;
 
-use super::node::time_first_answer;
 use super::{DEFAULT_MEMORY_MIB, LoadLimit, NodeConfig};
 
 const MEMBERS: usize = 3;
@@ -17,31 +16,22 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A standalone node and a member of three, with the same limit and memory cap. Every array of two
 /// lists them in this order. Dropping the pair kills all nodes.
 #[derive(Debug)]
-pub(crate) struct NodePair<'c> {
-    config: NodeConfig<'c>,
+pub(crate) struct NodePair {
     alone: LocalNode,
     cluster: LocalCluster,
     /// The partitions that each member saw while the cluster formed.
     initial_splits: Vec<u64>,
 }
 
-impl<'c> NodePair<'c> {
+impl NodePair {
     /// Starts all nodes and waits until they are ready. The member's peers run on the client's
-    /// CPUs.
+    /// CPUs. `limits` has further limits, in TOML.
     ///
     /// # Errors
     /// Fails if a node does not start, or the cluster does not form.
     pub(crate) fn start(
-        program: Option<&'c Path>,
-        pins: Option<&'c Pins>,
-    ) -> Result<Self, BenchError> {
-        Self::start_with(program, pins, "")
-    }
-
-    /// Like [`Self::start`], with further limits in TOML.
-    pub(crate) fn start_with(
-        program: Option<&'c Path>,
-        pins: Option<&'c Pins>,
+        program: Option<&Path>,
+        pins: Option<&Pins>,
         limits: &str,
     ) -> Result<Self, BenchError> {
         let tables = LoadLimit::DEFAULT.to_toml() + limits;
@@ -53,7 +43,7 @@ impl<'c> NodePair<'c> {
         let cluster = start_members(&config, pins)?;
         let splits = cluster.nodes().iter().map(|member| Ok(member.cluster()?.splits));
         let initial_splits = splits.collect::<Result<_, BenchError>>()?;
-        Ok(Self { config, alone, cluster, initial_splits })
+        Ok(Self { alone, cluster, initial_splits })
     }
 
     /// Both nodes.
@@ -66,15 +56,6 @@ impl<'c> NodePair<'c> {
         &self.cluster.nodes()[1]
     }
 
-    /// Measures both nodes, one after the other.
-    pub(crate) fn measure<T>(
-        &self,
-        measure: impl Fn(&LocalNode) -> Result<T, BenchError>,
-    ) -> Result<[T; 2], BenchError> {
-        let [alone, member] = self.nodes();
-        Ok([measure(alone)?, measure(member)?])
-    }
-
     /// Checks that all members have replicated normally since the cluster formed.
     ///
     /// # Errors
@@ -82,20 +63,6 @@ impl<'c> NodePair<'c> {
     pub(crate) fn verify(&self) -> Result<(), BenchError> {
         let mut members = self.cluster.nodes().iter().zip(&self.initial_splits);
         members.try_for_each(|(member, &splits)| verify_member(member.cluster()?, splits))
-    }
-
-    /// Starts another standalone node, and then restarts a peer of the member. Returns the
-    /// nanoseconds until each decided its first check.
-    ///
-    /// # Errors
-    /// Fails if a node does not answer.
-    pub(crate) fn time_starts(&mut self) -> Result<[u64; 2], BenchError> {
-        self.cluster.wait_until_formed()?;
-        let alone_ns = time_first_answer(&self.config.spawn()?)?;
-        let peer = self.cluster.node_mut(MEMBERS - 1);
-        peer.stop()?;
-        peer.start_again()?;
-        Ok([alone_ns, time_first_answer(peer)?])
     }
 }
 
@@ -121,7 +88,7 @@ pub(super) fn start_members(
 ///
 /// # Errors
 /// Fails if the member exits or does not answer.
-pub(crate) fn wait_for_hold(member: &LocalNode) -> Result<(), BenchError> {
+pub(super) fn wait_for_hold(member: &LocalNode) -> Result<(), BenchError> {
     // Older releases lack the metric.
     while member.metrics()?.value(TAIL_KEPT).is_ok_and(|is_kept| is_kept == 1) {
         member.watch_for(POLL_INTERVAL)?;
@@ -146,14 +113,7 @@ mod tests {
 
     #[test]
     fn a_run_does_not_count_after_a_lost_peer_or_without_room() {
-        let sound = ClusterExcerpt {
-            members: 3,
-            reached: 3,
-            splits: 1,
-            deferred_total: 0,
-            hot_buckets: 9,
-            rows_full: 0,
-        };
+        let sound = ClusterExcerpt { members: 3, reached: 3, splits: 1, rows_full: 0 };
         verify_member(sound, 1).unwrap();
         for (member, fault) in [
             (ClusterExcerpt { reached: 2, ..sound }, "lost a peer"),

@@ -9,15 +9,13 @@ use std::time::Duration;
 
 use bench::error::BenchError;
 use bench::generator::ServerAddress;
-use bench::local::CALLER_TOKEN;
-use bench::local::certificates::issue_for_listeners;
 use bench::pin::CpuList;
 use bench::process::{Folder, Process, free_tcp_port};
 
-use super::{LoadLimit, LoadListener, Server, ServerKind, SingleServer};
+use super::{LoadLimit, Server, ServerKind};
+use crate::traffic::LoadTarget;
 use crate::traffic::codec::resp::{Reply, read_reply, write_command};
 use crate::traffic::codec::{BucketScript, Codec, RedisCommand};
-use crate::traffic::{LoadTarget, REDIS_USER};
 
 const TOKEN_BUCKET: &str = include_str!("token_bucket.lua");
 const THREE_LIMITS: &str = include_str!("three_limits/redis.lua");
@@ -35,14 +33,12 @@ pub(crate) struct RedisConfig<'c> {
     pub(crate) program: &'c Path,
     /// Its CPUs, if pinned.
     pub(crate) cpus: Option<&'c CpuList>,
-    /// Whether its TCP port serves TLS.
-    pub(crate) has_tls: bool,
 }
 
 impl<'c> RedisConfig<'c> {
-    /// Runs `program` on any CPU, without TLS.
+    /// Runs `program` on any CPU.
     pub(crate) fn plain(program: &'c Path) -> Self {
-        Self { program, cpus: None, has_tls: false }
+        Self { program, cpus: None }
     }
 }
 
@@ -53,8 +49,7 @@ pub(super) struct RedisServer {
     tcp: ServerAddress,
     unix: PathBuf,
     codec: Codec,
-    version: String,
-    folder: Folder,
+    _folder: Folder,
 }
 
 impl RedisServer {
@@ -62,19 +57,6 @@ impl RedisServer {
         let address =
             if is_unix { ServerAddress::Unix(self.unix.clone()) } else { self.tcp.clone() };
         LoadTarget { address, codec: self.codec.clone() }
-    }
-
-    /// Loads `script`, and makes it the command of a check. `codec` gets the script's digest.
-    fn with_script(
-        self,
-        script: &str,
-        codec: impl FnOnce(&str) -> Codec,
-    ) -> Result<Server, BenchError> {
-        let digest = call(&self.unix, &[b"SCRIPT", b"LOAD", script.as_bytes()])
-            .map_err(|error| BenchError::because("cannot load the script into Redis", error))?;
-        let codec = codec(&String::from_utf8_lossy(&digest));
-        let version = self.version.clone();
-        Ok(Server { name: "redis", version, kind: ServerKind::Redis(Self { codec, ..self }) })
     }
 }
 
@@ -100,8 +82,7 @@ impl Server {
         config: RedisConfig<'_>,
         bucket: impl FnOnce(&str) -> BucketScript,
     ) -> Result<Self, BenchError> {
-        Self::spawn_redis(config, IN_MEMORY)?
-            .with_script(TOKEN_BUCKET, |digest| Codec::Redis(bucket(digest)))
+        Self::spawn_redis(config, IN_MEMORY, TOKEN_BUCKET, |digest| Codec::Redis(bucket(digest)))
     }
 
     /// Like [`Server::start_redis`], but each write reaches the disk before its reply.
@@ -112,10 +93,9 @@ impl Server {
         program: &Path,
         limit: LoadLimit,
     ) -> Result<Self, BenchError> {
-        Self::spawn_redis(RedisConfig::plain(program), DURABLE)?
-            .with_script(TOKEN_BUCKET, |digest| {
-                Codec::Redis(BucketScript::new(digest, limit.period_ms, limit.burst))
-            })
+        Self::spawn_redis(RedisConfig::plain(program), DURABLE, TOKEN_BUCKET, |digest| {
+            Codec::Redis(BucketScript::new(digest, limit.period_ms, limit.burst))
+        })
     }
 
     /// Like [`Server::start_redis`], with a script for [`super::THREE_LIMITS`].
@@ -125,30 +105,19 @@ impl Server {
     pub(crate) fn start_redis_with_three_limits(
         config: RedisConfig<'_>,
     ) -> Result<Self, BenchError> {
-        Self::spawn_redis(config, IN_MEMORY)?.with_script(THREE_LIMITS, |digest| {
+        Self::spawn_redis(config, IN_MEMORY, THREE_LIMITS, |digest| {
             Codec::Command(RedisCommand::ThreeLimits(digest.into()))
         })
     }
 
-    /// Starts a Redis that gets a plain `INCR` for each check.
-    ///
-    /// # Errors
-    /// Fails if it is not installed or does not start.
-    pub(crate) fn start_incr(config: RedisConfig<'_>) -> Result<Self, BenchError> {
-        let redis = Self::spawn_redis(config, IN_MEMORY)?;
-        let target = redis.target(false);
-        let RedisServer { process, version, folder, .. } = redis;
-        let server =
-            SingleServer { process, listener: LoadListener::Redis, target, _folder: folder };
-        Ok(Self { name: "incr", version, kind: ServerKind::Single(server) })
-    }
-
-    /// Starts a Redis without a script, whose check is `INCR`.
+    /// Starts Redis, and makes `script` the command of a check. `codec` gets the script's digest.
     fn spawn_redis(
         config: RedisConfig<'_>,
         persistence: &[&str],
-    ) -> Result<RedisServer, BenchError> {
-        let RedisConfig { program, cpus, has_tls } = config;
+        script: &str,
+        codec: impl FnOnce(&str) -> Codec,
+    ) -> Result<Self, BenchError> {
+        let RedisConfig { program, cpus } = config;
         // The child has another working directory, so a path must be absolute. A bare name is
         // looked up in `PATH`.
         let absolute = program.components().count() > 1;
@@ -160,31 +129,21 @@ impl Server {
         let unix = folder.path().join("redis.sock");
         let mut command = Command::new(&program);
         command
-            .args(["--bind", "127.0.0.1"])
+            .args(["--bind", "127.0.0.1", "--port", &port.to_string()])
             .arg("--unixsocket")
             .arg(&unix)
             .args(["--save", "", "--daemonize", "no"])
             .args(persistence)
             .arg("--dir")
             .arg(folder.path());
-        let tls = has_tls.then(|| issue_for_listeners(&folder, "redis")).transpose()?;
-        match &tls {
-            None => command.args(["--port", &port.to_string()]),
-            Some(files) => command
-                .args(["--port", "0", "--tls-port", &port.to_string()])
-                .args(["--tls-auth-clients", "no"])
-                .arg("--tls-cert-file")
-                .arg(&files.cert)
-                .arg("--tls-key-file")
-                .arg(&files.key)
-                .args(["--user", REDIS_USER, "on", &format!(">{CALLER_TOKEN}"), "~*", "+@all"]),
-        };
         let process = Process::start("redis", &mut command, &folder, cpus)?;
         process.wait_until(|| call(&unix, &[b"PING"]).is_ok_and(|reply| reply == b"PONG"))?;
-        let authority = tls.as_ref().map(|files| files.ca.as_path());
-        let tcp = ServerAddress::over_tcp(SocketAddr::from(([127, 0, 0, 1], port)), authority);
-        let codec = Codec::Command(RedisCommand::Incr);
-        Ok(RedisServer { process, tcp, unix, codec, version, folder })
+        let digest = call(&unix, &[b"SCRIPT", b"LOAD", script.as_bytes()])
+            .map_err(|error| BenchError::because("cannot load the script into Redis", error))?;
+        let codec = codec(&String::from_utf8_lossy(&digest));
+        let tcp = ServerAddress::Tcp(SocketAddr::from(([127, 0, 0, 1], port)));
+        let redis = RedisServer { process, tcp, unix, codec, _folder: folder };
+        Ok(Self { name: "redis", version, kind: ServerKind::Redis(redis) })
     }
 }
 

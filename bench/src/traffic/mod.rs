@@ -1,7 +1,6 @@
 //! The two loads that the commands give to the generator: a steady stream, and a drawn schedule.
 
 pub(crate) mod codec;
-mod greeting;
 mod pace;
 pub(crate) mod playback;
 mod sending;
@@ -11,7 +10,6 @@ mod tally;
 use bench::generator::ServerAddress;
 
 use self::codec::Codec;
-pub(crate) use self::greeting::REDIS_USER;
 pub(crate) use self::sending::SendFigures;
 pub(crate) use self::steady::{Shape, SteadyClient, Until};
 pub(crate) use self::tally::LoadTally;

@@ -20,8 +20,6 @@ pub(crate) struct RequestNames {
     pub(crate) endpoints: Vec<String>,
     /// A key is this prefix followed by a number.
     pub(crate) prefix: String,
-    /// How long a node may defer a check. `None` means the node's default.
-    pub(crate) max_wait_us: Option<u32>,
 }
 
 /// One frame of a schedule.
@@ -35,16 +33,14 @@ pub(crate) struct ScheduledFrame {
     pub(crate) key: u64,
     /// Checks in it; at least 1.
     pub(crate) checks: u64,
-    /// The cost of each check; at least 1. Redis supports only 1.
-    pub(crate) cost: u64,
     /// The number of the frame's burst, if any.
     pub(crate) burst: Option<u64>,
 }
 
 impl ScheduledFrame {
-    /// A frame with one check of one unit.
+    /// A frame with one check.
     pub(crate) fn single(at_ns: u64, node: usize, key: u64) -> Self {
-        Self { at_ns, node, key, checks: 1, cost: 1, burst: None }
+        Self { at_ns, node, key, checks: 1, burst: None }
     }
 }
 
@@ -127,7 +123,7 @@ impl Load for Playback<'_> {
 
 impl Playback<'_> {
     fn write(&self, frame: &ScheduledFrame, id: u64, out: &mut Vec<u8>) -> Result<(), BenchError> {
-        let RequestNames { endpoints, prefix, max_wait_us } = self.names;
+        let RequestNames { endpoints, prefix } = self.names;
         let endpoint = &endpoints[to_usize(frame.key % endpoints.len() as u64)];
         let key = format!("{prefix}{}", frame.key);
         match &self.targets[frame.node].codec {
@@ -138,9 +134,8 @@ impl Playback<'_> {
             Codec::Frame { is_padded } => {
                 let mut writer = RequestWriter::new(out, id);
                 let request = Request::check(endpoint.as_bytes(), key.as_bytes());
-                let request = if frame.cost == 1 { request } else { request.with_cost(frame.cost) };
                 (0..frame.checks)
-                    .try_for_each(|_| writer.check(&request, *max_wait_us))
+                    .try_for_each(|_| writer.check(&request, None))
                     .map_err(|_| BenchError::new("the endpoint or key is too long for a frame"))?;
                 if *is_padded { writer.pad_for_reply() } else { writer }.finish();
             }
@@ -161,19 +156,11 @@ mod tests {
     use super::*;
     use crate::traffic::codec::BucketScript;
 
-    /// Plays frames of these sizes and costs against `serve`. Returns allowed, denied and failed.
-    fn play(
-        target: LoadTarget,
-        sizes: &[(u64, u64)],
-        serve: impl FnOnce() + Send,
-    ) -> Vec<[u64; 3]> {
+    /// Plays frames of these sizes against `serve`. Returns allowed, denied and failed.
+    fn play(target: LoadTarget, sizes: &[u64], serve: impl FnOnce() + Send) -> Vec<[u64; 3]> {
         let single = ScheduledFrame::single(0, 0, 3);
-        let frames = sizes.iter().map(|&(checks, cost)| ScheduledFrame { checks, cost, ..single });
-        let names = RequestNames {
-            endpoints: vec!["GET /".into()],
-            prefix: "run-1-".into(),
-            max_wait_us: Some(9),
-        };
+        let frames = sizes.iter().map(|&checks| ScheduledFrame { checks, ..single });
+        let names = RequestNames { endpoints: vec!["GET /".into()], prefix: "run-1-".into() };
         let records = thread::scope(|scope| {
             scope.spawn(serve);
             run(&frames.collect::<Vec<_>>(), &[target], &names, clock::now_ns()).unwrap()
@@ -191,15 +178,14 @@ mod tests {
             let frame = wire::RequestFrame::decode(&bytes[..length]).unwrap();
             assert_eq!(frame.checks().count(), 2);
             for check in frame.checks().map(Result::unwrap) {
-                let expected = Request::check(b"GET /", b"run-1-3").with_cost(40);
+                let expected = Request::check(b"GET /", b"run-1-3");
                 assert_eq!(format!("{:?}", check.request), format!("{expected:?}"));
-                assert_eq!(check.max_wait_us, Some(9));
             }
             let mut reply = Vec::new();
             wire::write_error(&mut reply, frame.id, wire::ErrorCode::Busy);
             server.send_to(&reply, sender).unwrap();
         };
-        assert_eq!(play(target, &[(2, 40)], serve), [[0, 0, 2]]);
+        assert_eq!(play(target, &[2], serve), [[0, 0, 2]]);
     }
 
     #[test]
@@ -216,6 +202,6 @@ mod tests {
             server.write_all(b"\r\n:3\r\n:0\r\n").unwrap();
             server.read_to_end(&mut Vec::new()).unwrap();
         };
-        assert_eq!(play(target, &[(2, 1), (1, 1)], serve), [[1, 1, 0], [1, 0, 0]]);
+        assert_eq!(play(target, &[2, 1], serve), [[1, 1, 0], [1, 0, 0]]);
     }
 }

@@ -11,7 +11,6 @@ use bench::keys::Keys;
 
 use super::LoadTarget;
 use super::codec::Codec;
-use super::greeting::Greeting;
 use super::pace::Pace;
 use super::tally::LoadTally;
 
@@ -69,18 +68,8 @@ impl SteadyClient {
     /// Fails if the server does not accept them.
     pub(crate) fn open(target: &LoadTarget, shape: Shape, keys: Keys) -> Result<Self, BenchError> {
         let addresses = std::iter::repeat_n(&target.address, shape.connections);
-        let mut generator = Generator::open(addresses, Outages::Fail)?;
-        if let Some(greeting) = Greeting::of(target) {
-            greeting.exchange(&mut generator, shape.connections)?;
-        }
+        let generator = Generator::open(addresses, Outages::Fail)?;
         Ok(Self { generator, codec: target.codec.clone(), shape, keys })
-    }
-
-    /// Sets the rate of later runs. It has no effect on a closed loop.
-    pub(crate) fn set_rate(&mut self, checks_per_s: u64) {
-        if let Some(rate) = &mut self.shape.checks_per_s {
-            *rate = checks_per_s;
-        }
     }
 
     /// Like [`SteadyClient::run`], for a run that lasts `time`.
@@ -317,26 +306,6 @@ mod tests {
         // All were due in the first microsecond, and the last was answered at the end.
         assert!(tally.latency.at(1.0) * 2 > tally.elapsed_ns);
         assert!(tally.lateness.at(1.0) * 2 > tally.elapsed_ns);
-    }
-
-    #[test]
-    fn an_open_loop_can_change_its_rate() {
-        let folder = Folder::new().unwrap();
-        let path = folder.path().join("socket");
-        let listener = UnixListener::bind(&path).unwrap();
-        let limiter = limiter(2);
-        let target = LoadTarget {
-            address: ServerAddress::Unix(path),
-            codec: Codec::Frame { is_padded: false },
-        };
-        let shape = Shape { connections: 1, window: 1, checks: 1, checks_per_s: Some(1) };
-        thread::scope(|scope| {
-            scope.spawn(|| serve(&listener, &limiter, usize::MAX));
-            let mut client = SteadyClient::open(&target, shape, Keys::sequence(0, 1)).unwrap();
-            client.set_rate(1 << 30);
-            assert_eq!(client.shape.checks_per_s, Some(1 << 30));
-            assert_eq!(client.run(Until::Sent(1)).unwrap().answered, 1);
-        });
     }
 
     #[test]

@@ -1,9 +1,7 @@
 //! Runs the commands of `rlbench` briefly on real nodes. They share one test program, because cargo
 //! runs programs one after another.
 
-mod abuse;
 mod busy;
-mod fleet;
 mod overshoot;
 mod pair;
 mod sync;

@@ -75,13 +75,12 @@ fn a_node_is_killed_and_comes_back_and_the_relay_counts() {
 #[test]
 #[ignore = "slow: scripts/gate clusters"]
 fn reports_missing_limiters_as_skipped() {
-    let common = ["small", "--members", "2", "--seconds", "1", "--beside", "redis,rateguard"];
-    let missing = ["--redis-server", "/nonexistent/redis", "--rateguard", "/nonexistent/guard"];
+    let common = ["steady", "--members", "2", "--seconds", "1", "--beside", "redis"];
+    let missing = ["--redis-server", "/nonexistent/redis"];
     let report = overshoot(&[&common[..], &missing].concat());
     let skipped = report["skipped"].as_array().unwrap();
-    assert_eq!((skipped.len(), report["contenders"].as_array().unwrap().len()), (2, 1));
+    assert_eq!((skipped.len(), report["contenders"].as_array().unwrap().len()), (1, 1));
     assert!(skipped[0]["why"].as_str().unwrap().contains("/nonexistent/redis"));
-    assert!(skipped[1]["why"].as_str().unwrap().contains("/nonexistent/guard"));
 }
 
 #[test]

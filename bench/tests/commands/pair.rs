@@ -1,4 +1,4 @@
-//! Runs `rlbench load`, `member`, `idle`, `storage` and `reservations` briefly on real nodes.
+//! Runs `rlbench load`, `storage` and `reservations` briefly on real nodes.
 
 use std::process::Command;
 
@@ -21,25 +21,6 @@ fn assert_positive(report: &Value, nodes: &[&str], figure: &str) {
     for node in nodes {
         assert!(report[node][figure].as_f64() > Some(0.0), "{node}, {figure}: {report:#}");
     }
-}
-
-#[test]
-fn compares_a_loaded_member_with_a_standalone_node() {
-    let report = report_of("member --keys 5000 --runs 1 --duration 400ms --settle 0s");
-    assert_positive(&report, &["alone", "member"], "checks_per_s");
-    assert_positive(&report, &["alone", "member"], "cpu_us_per_check");
-    assert_positive(&report, &["member"], "highest_bytes_per_key");
-    assert!(report["peer_cpu_ratio"].as_f64() > Some(0.0), "{report:#}");
-    assert_eq!(report["goals"], Value::Array(Vec::new()), "the goals need a million keys");
-}
-
-#[test]
-fn times_starts_and_watches_idle_nodes() {
-    let report = report_of("idle --starts 1 --duration 1s");
-    assert_positive(&report, &["alone", "member"], "first_answer_ms");
-    assert_positive(&report, &["alone", "member"], "resident_mib");
-    assert_positive(&report, &["member"], "cpu_percent");
-    assert_positive(&report, &["member"], "wakeups_per_s");
 }
 
 #[test]
@@ -72,20 +53,6 @@ fn measures_a_member_beside_an_echo_server_and_another_build() {
         let others: Vec<_> = cell["node_to"].as_object().expect("ratios").keys().collect();
         assert_eq!(others, ["before", "echo", "standalone"]);
         assert!(medians[0]["peer_cpu_us"].is_number(), "{cell:#}");
-    }
-}
-
-/// The large batches span several TLS records in both directions.
-#[test]
-fn every_listener_on_tcp_decides_with_and_without_tls() {
-    let load = "load --listener tcp,http,auth,redis --batch 1,64 --connections 2 --window 8 \
-                --keys 100 --runs 1 --duration 400ms --warmup 0s";
-    for report in [report_of(load), report_of(&format!("{load} --tls"))] {
-        for cell in report["cells"].as_array().expect("a list") {
-            let node = &cell["medians"][0];
-            assert!(node["checks_per_s"].as_f64() > Some(0.0), "{cell:#}");
-            assert!(node["errors"] == 0.0 && node["denied"] == 0.0, "{cell:#}");
-        }
     }
 }
 

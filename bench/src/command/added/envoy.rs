@@ -1,5 +1,4 @@
-//! Runs Envoy on one thread with the configuration from `docs/connect/envoy*.md`. For the latency,
-//! a second listener of the same Envoy plays the application.
+//! Runs Envoy on one thread with the configuration from `docs/connect/envoy*.md`.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -7,9 +6,8 @@ use std::process::{Command, Stdio};
 
 use bench::error::BenchError;
 use bench::pin::CpuList;
-use bench::process::{Folder, Process, free_tcp_port, ports};
+use bench::process::{Folder, Process};
 
-use super::gateway::{GatewayProcess, PAGE_BODY, PLAIN};
 use super::recipe::{block, replaced};
 
 const PAGE: &str = include_str!("../../../../docs/connect/envoy.md");
@@ -18,9 +16,8 @@ const DESCRIPTORS_PAGE: &str = include_str!("../../../../docs/connect/envoy-desc
 const PAGE_FRONT: &str = "{ address: 127.0.0.1, port_value: 10000 }";
 const PAGE_APPLICATION: &str = "{ address: 127.0.0.1, port_value: 8080 }";
 const PAGE_NODE: &str = "{ address: 127.0.0.1, port_value: 7481 }";
-/// The documented action for the key, and the first line of its route.
+/// The documented action for the key.
 const PAGE_ACTION: &str = "                    - remote_address: {}\n";
-const PAGE_ROUTE: &str = "              - match: { prefix: \"/\" }\n";
 const PAGE_PROCESSOR: &str = "          - name: envoy.filters.http.ext_proc\n";
 const PAGE_CLUSTERS: &str = "  clusters:\n";
 /// Without an address, the node takes the last entry of a descriptor as the key.
@@ -60,24 +57,6 @@ impl EnvoyFilter {
         let text = replaced(&text, PAGE_APPLICATION, &socket(application))?;
         replaced(&text, PAGE_NODE, &socket(node))
     }
-}
-
-/// Starts `program`, or the Envoy in `PATH`, with `node` as its rate limit service.
-///
-/// # Errors
-/// Fails if Envoy is missing or does not start.
-pub(super) fn start(
-    program: Option<&Path>,
-    node: SocketAddr,
-) -> Result<GatewayProcess, BenchError> {
-    let local = |port| SocketAddr::from(([127, 0, 0, 1], port));
-    let [front, application] = *ports(2, free_tcp_port)? else {
-        unreachable!("`ports` returns the requested number of ports");
-    };
-    let (front, application) = (local(front), local(application));
-    let folder = Folder::new()?;
-    let (process, version) = spawn(program, &folder, None, &conf(front, application, node)?)?;
-    GatewayProcess::ready(process, front, version, folder)
 }
 
 /// Starts `program`, or the Envoy in `PATH`, with `conf`. Returns the process and its version.
@@ -122,43 +101,6 @@ fn find(named: Option<&Path>) -> Result<(PathBuf, String), BenchError> {
     version.map(|version| (program.clone(), version)).ok_or_else(fail)
 }
 
-/// The configuration for descriptors, with an unchecked route and the application.
-fn conf(
-    front: SocketAddr,
-    application: SocketAddr,
-    node: SocketAddr,
-) -> Result<String, BenchError> {
-    let plain = format!(
-        "              - match: {{ path: \"/{PLAIN}\" }}\n                route: {{ cluster: application }}\n"
-    );
-    let text = EnvoyFilter::Descriptors.conf(front, application, node)?;
-    let text = replaced(&text, PAGE_ROUTE, &format!("{plain}{PAGE_ROUTE}"))?;
-    let answering = format!(
-        "  - name: application
-    address:
-      socket_address: {}
-    filter_chains:
-    - filters:
-      - name: envoy.filters.network.http_connection_manager
-        typed_config:
-          \"@type\": type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager
-          stat_prefix: application
-          http_filters:
-          - name: envoy.filters.http.router
-            typed_config:
-              \"@type\": type.googleapis.com/envoy.extensions.filters.http.router.v3.Router
-          route_config:
-            virtual_hosts:
-            - name: all
-              domains: [\"*\"]
-              routes:
-              - match: {{ prefix: \"/\" }}
-                direct_response: {{ status: 200, body: {{ inline_string: {PAGE_BODY:?} }} }}\n",
-        socket(application)
-    );
-    replaced(&text, PAGE_CLUSTERS, &format!("{answering}{PAGE_CLUSTERS}"))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -166,13 +108,11 @@ mod tests {
     #[test]
     fn adapts_the_documented_configuration() {
         let at = |port| SocketAddr::from(([127, 0, 0, 1], port));
-        let text = conf(at(1), at(2), at(3)).unwrap();
+        let text = EnvoyFilter::Descriptors.conf(at(1), at(2), at(3)).unwrap();
         for (line, count) in [
             ("      socket_address: { address: 127.0.0.1, port_value: 1 }", 1),
-            ("      socket_address: { address: 127.0.0.1, port_value: 2 }", 1),
             ("              socket_address: { address: 127.0.0.1, port_value: 2 }", 1),
             ("              socket_address: { address: 127.0.0.1, port_value: 3 }", 1),
-            ("              - match: { path: \"/plain\" }", 1),
         ] {
             assert_eq!(
                 text.lines().filter(|it| *it == line).count(),
@@ -181,7 +121,6 @@ mod tests {
             );
         }
         assert!(text.contains(" timeout: 5s") && !text.contains("remote_address: {}"), "{text}");
-        assert!(text.contains("inline_string: \"ok\\n\""), "{text}");
     }
 
     #[test]

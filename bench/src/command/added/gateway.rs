@@ -1,53 +1,27 @@
-//! Runs a real gateway in front of the node. It serves one page directly, and the others after a
-//! check.
+//! A running gateway, and the requests that it gets.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use bench::error::BenchError;
 use bench::generator::ServerAddress;
-use bench::local::LocalNode;
 use bench::process::{Folder, Process};
 use clap::ValueEnum;
-use serde::Serialize;
 
-use super::options::AddedOptions;
-use super::{envoy, nginx};
 use crate::procfs;
 use crate::traffic::LoadTarget;
 use crate::traffic::codec::{Codec, PageCodec};
 
-/// The page that the gateway serves without a check.
-pub(super) const PLAIN: &str = "plain";
 /// The body of every page.
 pub(super) const PAGE_BODY: &str = "ok\n";
 
-/// A supported gateway.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ValueEnum)]
-#[serde(rename_all = "kebab-case")]
+/// The gateways of one run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum GatewayKind {
-    /// nginx with `auth_request`
+    /// nginx, HAProxy and Caddy; run the command under `scripts/nginx-module`
     Nginx,
-    /// Envoy with its rate limit filter
+    /// Envoy
     Envoy,
-}
-
-impl GatewayKind {
-    /// The name of the listener that the gateway uses.
-    pub(super) fn listener(self, options: &AddedOptions) -> &'static str {
-        match self {
-            Self::Nginx => options.listener.as_str(),
-            Self::Envoy => "envoy",
-        }
-    }
-
-    /// That listener's label in the node's metrics.
-    pub(super) fn listener_label(self) -> &'static str {
-        match self {
-            Self::Nginx => "http",
-            Self::Envoy => "envoy",
-        }
-    }
 }
 
 /// A running gateway.
@@ -62,24 +36,6 @@ pub(super) struct GatewayProcess {
 }
 
 impl GatewayProcess {
-    /// Starts the gateway of `options`, which checks requests for `pages` at `node`.
-    ///
-    /// # Errors
-    /// Fails if the gateway is missing or does not start.
-    pub(super) fn start(
-        options: &AddedOptions,
-        node: &LocalNode,
-        pages: &[&str],
-    ) -> Result<Self, BenchError> {
-        match options.front {
-            GatewayKind::Nginx => {
-                let node = options.listener.of(node);
-                nginx::start(options.nginx.as_deref(), &node.address, pages)
-            }
-            GatewayKind::Envoy => envoy::start(options.envoy.as_deref(), node.listeners.envoy),
-        }
-    }
-
     /// Waits until `process` accepts connections at `address`.
     ///
     /// # Errors
@@ -97,7 +53,7 @@ impl GatewayProcess {
 
     /// The page that is served without a check.
     pub(super) fn plain(&self) -> LoadTarget {
-        self.target(PageCodec::new(&format!("/{PLAIN}"), false))
+        self.target(PageCodec::new("/plain", false))
     }
 
     /// A page that is served after a check.
@@ -115,22 +71,5 @@ impl GatewayProcess {
     /// Fails if the process has exited.
     pub(super) fn cpu_ns(&self) -> Result<u64, BenchError> {
         procfs::cpu_ns(self.process.pid())
-    }
-
-    /// Waits for `time`.
-    ///
-    /// # Errors
-    /// Fails if the gateway exits meanwhile.
-    pub(super) fn watch_for(&self, time: Duration) -> Result<(), BenchError> {
-        let has_ended = self.process.has_ended_within(time);
-        if has_ended { Err(self.process.failed("exited during the measurement")) } else { Ok(()) }
-    }
-
-    /// Stops the gateway.
-    ///
-    /// # Errors
-    /// Fails if it does not exit cleanly in time.
-    pub(super) fn stop(mut self) -> Result<(), BenchError> {
-        self.process.stop()
     }
 }

@@ -1,132 +1,260 @@
-//! `rlbench added`: measures the latency that a check adds to a request through nginx or Envoy.
-//!
-//! The gateway sends its checks to one of three real nodes. A client of the gateway alternates
-//! between an unchecked and a checked page at the same rate, and records the latency.
+//! `rlbench added`: measures the CPU time that a request costs a gateway and its node together,
+//! beside the same gateway without a limit and with its built-in limiter.
 
-mod bursts;
-pub(crate) mod cpu;
+mod backends;
 mod envoy;
-mod figures;
 mod gateway;
 mod nginx;
 mod options;
-mod rate;
 mod recipe;
-mod report;
-mod stage;
+mod sites;
 
 use std::time::Duration;
 
 use bench::convert::to_usize;
 use bench::error::BenchError;
 use bench::keys::Keys;
-use bench::local::{LocalCluster, LocalClusterConfig, LocalNode, OptionalListener};
+use clap::ValueEnum;
+use serde::Serialize;
 
-use crate::traffic::{Shape, SteadyClient};
-use figures::CpuTimes;
+use crate::procfs::Machine;
+use crate::report::{GoalResult, Page, Report, Table, median};
+use crate::traffic::{LoadTally, Shape, SteadyClient};
+use backends::Backends;
 use gateway::GatewayProcess;
 pub(crate) use options::AddedOptions;
-use rate::RequestRate;
-pub(crate) use report::AddedReport;
-use stage::CheckedPage;
+use sites::Site;
 
-/// Nodes of the cluster.
-const NODES: usize = 3;
-/// The indices of the gateway's node and of the node to pause.
-const GATEWAY_NODE: usize = 0;
-const PAUSED: usize = 1;
-const MEMORY_MIB: u64 = 256;
-/// The cluster must not forget a paused node during a long stage.
-const CLUSTER: &str = "forget_after = '1h'\n";
-/// Unmeasured load on each page before a stage.
+/// Unmeasured load before the first round.
 const WARM_UP: Duration = Duration::from_secs(1);
-/// How long the rate search tries each rate.
-const TRIAL_TIME: Duration = Duration::from_secs(3);
+const PACED_REQUESTS_PER_S: u64 = 1_500;
+const GOALS: [(&str, Site, Traffic, f64); 6] = [
+    ("module, saturated", Site::NginxModule, Traffic::Saturated, 1.3),
+    ("module, 1,500/s", Site::NginxModule, Traffic::Paced, 1.8),
+    ("module, flood", Site::NginxModule, Traffic::Flood, 1.5),
+    ("Lua, saturated", Site::NginxLua, Traffic::Saturated, 2.2),
+    ("whole policy, saturated", Site::NginxPolicy, Traffic::Saturated, 1.5),
+    ("ext_proc, no headers, saturated", Site::EnvoyProcessorBare, Traffic::Saturated, 1.3),
+];
 
 /// Runs the benchmark.
 ///
 /// # Errors
-/// Fails if a node or the gateway does not start, exits or does not answer, or if no rate leaves
-/// enough idle time.
-pub(crate) fn run(options: &AddedOptions) -> Result<AddedReport, BenchError> {
-    let fleet = LocalCluster::start(&LocalClusterConfig {
-        pins: None,
-        program: options.rlnode.as_deref(),
-        nodes: NODES,
-        relay: None,
-        optional: &[OptionalListener::Envoy],
-        memory_mib: MEMORY_MIB,
-        cluster: CLUSTER,
-        limits: &stage::limits(),
-    })?;
-    let pages = CheckedPage::ALL.map(CheckedPage::as_str);
-    let front = GatewayProcess::start(options, &fleet.nodes()[GATEWAY_NODE], &pages)?;
-    let bench = GatewayBench { fleet: &fleet, front: &front, options };
-    let (rate, trials) = match options.rate {
-        RequestRate::Given(rate) => (rate, Vec::new()),
-        RequestRate::Auto => bench.find_rate()?,
+/// Fails if a server does not start, or if a request fails or passes without its check.
+pub(crate) fn run(options: &AddedOptions) -> Result<CpuReport, BenchError> {
+    let application = sites::start_application(options)?;
+    if let Some(pins) = &options.pin {
+        pins.client.pin_this_thread()?;
+    }
+    let mut rows = Vec::new();
+    let mut version = String::new();
+    for traffic in [Traffic::Saturated, Traffic::Paced, Traffic::Flood] {
+        let backends = Backends::start(options, traffic.limit_per_minute())?;
+        rows.extend(compare(options, traffic, &backends, &application)?);
+        version = backends.node().status()?.version;
+        backends.stop()?;
+    }
+    Ok(CpuReport::new(options, version, rows))
+}
+
+/// What the gateways receive.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+enum Traffic {
+    /// Requests within the limit, as fast as the gateway answers them.
+    Saturated,
+    /// The same at a rate that leaves nothing to batch.
+    Paced,
+    /// Requests of one key that has spent its limit, as fast as the gateway denies them.
+    Flood,
+}
+
+impl Traffic {
+    fn limit_per_minute(self) -> u64 {
+        if self == Self::Flood { 10 } else { 1_000_000 }
+    }
+
+    /// Whether the responses in `tally` are those whose cost is wanted.
+    fn expects(self, tally: &LoadTally) -> bool {
+        let has_verdicts = match self {
+            Self::Saturated | Self::Paced => tally.allowed > 0 && tally.denied == 0,
+            // The refill lets a few pass.
+            Self::Flood => tally.denied > 100 * tally.allowed,
+        };
+        has_verdicts && tally.failed + tally.lost == 0
+    }
+}
+
+/// Lets the gateways take turns under `traffic`.
+fn compare(
+    options: &AddedOptions,
+    traffic: Traffic,
+    backends: &Backends,
+    application: &GatewayProcess,
+) -> Result<Vec<Row>, BenchError> {
+    let mut turns = Vec::new();
+    for site in Site::value_variants().iter().copied().filter(|it| it.is_chosen(options)) {
+        if traffic == Traffic::Saturated || site.has_rival() {
+            let gateway = site.start(options, backends, application)?;
+            turns.push((Row::new(site, traffic, gateway.version.clone()), gateway));
+        }
+    }
+    for round in 0..options.pairs {
+        for at in crate::server::turns(round, turns.len()) {
+            let (row, gateway) = &mut turns[at];
+            let cpu = measure(options, row, gateway, backends, round)?;
+            row.rounds.push(cpu);
+        }
+    }
+    Ok(turns.into_iter().map(|(row, _)| row).collect())
+}
+
+fn measure(
+    options: &AddedOptions,
+    row: &Row,
+    gateway: &GatewayProcess,
+    backends: &Backends,
+    round: u64,
+) -> Result<RequestCpu, BenchError> {
+    let Row { site, traffic, .. } = *row;
+    // Without headers, only the flood shows that the node decides.
+    let has_headers = site.has_backend() && site != Site::EnvoyProcessorBare;
+    let target = if has_headers { gateway.checked("items?page=2") } else { gateway.plain() };
+    let connections = to_usize(options.connections);
+    let checks_per_s = (traffic == Traffic::Paced).then_some(PACED_REQUESTS_PER_S);
+    let shape = Shape { connections, window: 1, checks: 1, checks_per_s };
+    let keys = if traffic == Traffic::Flood { 1 } else { options.keys };
+    let mut client = SteadyClient::open(&target, shape, Keys::zipf(keys, 1.0, round))?;
+    client.run_for(if round == 0 { WARM_UP } else { WARM_UP / 10 })?;
+    let used = || Ok::<_, BenchError>([gateway.cpu_ns()?, backends.cpu_ns(site)?]);
+    let before = used()?;
+    let tally = client.run_for(options.phase)?;
+    let after = used()?;
+    if !traffic.expects(&tally) {
+        let LoadTally { allowed, denied, failed, lost, .. } = tally;
+        return Err(BenchError::new(format!(
+            "{}, {}, {traffic:?}: unexpected responses: {allowed} allowed, {denied} denied, \
+             {failed} failed, {lost} lost",
+            gateway.version,
+            site.limiter()
+        )));
+    }
+    let us = |at: usize| after[at].saturating_sub(before[at]) as f64 / 1e3 / tally.answered as f64;
+    Ok(RequestCpu { gateway_us: us(0), node_us: us(1) })
+}
+
+/// The CPU time of one request.
+#[derive(Clone, Copy, Debug, Serialize)]
+struct RequestCpu {
+    gateway_us: f64,
+    /// The time of the node, or of Redis in its place.
+    node_us: f64,
+}
+
+impl RequestCpu {
+    fn total_us(&self) -> f64 {
+        self.gateway_us + self.node_us
+    }
+}
+
+#[derive(Clone, Debug, Serialize)]
+struct Row {
+    site: Site,
+    traffic: Traffic,
+    gateway: String,
+    rounds: Vec<RequestCpu>,
+}
+
+impl Row {
+    fn new(site: Site, traffic: Traffic, gateway: String) -> Self {
+        Self { site, traffic, gateway, rounds: Vec::new() }
+    }
+}
+
+/// The results of all sites.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct CpuReport {
+    machine: Machine,
+    rlnode: String,
+    connections: u64,
+    keys: u64,
+    phase_seconds: f64,
+    rows: Vec<Row>,
+    goals: Vec<GoalResult>,
+}
+
+impl CpuReport {
+    fn new(options: &AddedOptions, rlnode: String, rows: Vec<Row>) -> Self {
+        let is_compared = |site: Site| {
+            site.is_chosen(options) && site.base().is_some_and(|base| base.is_chosen(options))
+        };
+        let goal = |(what, site, traffic, most)| {
+            let measured = ratio(&rows, site, traffic).unwrap_or(f64::NAN);
+            GoalResult::at_most(what, measured, most)
+        };
+        Self {
+            machine: Machine::this(),
+            rlnode,
+            connections: options.connections,
+            keys: options.keys,
+            phase_seconds: options.phase.as_secs_f64(),
+            goals: GOALS.into_iter().filter(|it| is_compared(it.1)).map(goal).collect(),
+            rows,
+        }
+    }
+}
+
+/// The median of the ratios within each round, which cancels the slow periods of the machine.
+fn ratio(rows: &[Row], site: Site, traffic: Traffic) -> Option<f64> {
+    let rounds = |site: Site| {
+        rows.iter().find(|row| row.site == site && row.traffic == traffic).map(|row| &row.rounds)
     };
-    let mut added =
-        AddedReport::new(options, &fleet.nodes()[GATEWAY_NODE].status()?.version, &front.version);
-    added.set_rate(rate, trials);
-    for (number, &stage) in (0..).zip(options.stages()) {
-        added.push(bench.measure(stage, number, rate)?);
-    }
-    front.stop()?;
-    fleet.stop()?;
-    Ok(added)
+    let pairs = rounds(site)?.iter().zip(rounds(site.base()?)?);
+    median(pairs.map(|(own, base)| own.total_us() / base.total_us()))
 }
 
-/// The running processes and the options of a measurement.
-#[derive(Clone, Copy, Debug)]
-struct GatewayBench<'s> {
-    fleet: &'s LocalCluster,
-    front: &'s GatewayProcess,
-    options: &'s AddedOptions,
+impl Report for CpuReport {
+    fn page(&self) -> Page {
+        let Self { machine, rlnode, connections, keys, phase_seconds, rows, goals } = self;
+        let method = format!(
+            "rlnode {rlnode} on {machine}\n{connections} connections for {keys} keys; medians of \
+             phases of {phase_seconds} s; ratios to the built-in limiter or to descriptors, or \
+             else to none"
+        );
+        let costs = Table::of(rows.iter().filter(|it| it.traffic == Traffic::Saturated))
+            .label("gateway", |it| it.gateway.clone())
+            .label("limiter", |it| it.site.limiter())
+            .column("µs per request", |it| median(it.rounds.iter().map(RequestCpu::total_us)))
+            .column("node or Redis", |it| median(it.rounds.iter().map(|it| it.node_us)))
+            .column("saturated", |it| ratio(rows, it.site, Traffic::Saturated))
+            .column("1,500/s", |it| ratio(rows, it.site, Traffic::Paced))
+            .column("flood", |it| ratio(rows, it.site, Traffic::Flood));
+        Page::new(method).table(costs).table(GoalResult::table(goals))
+    }
+
+    fn holds(&self) -> bool {
+        self.goals.iter().all(|goal| goal.is_met)
+    }
 }
 
-impl GatewayBench<'_> {
-    fn gateway_node(&self) -> &LocalNode {
-        &self.fleet.nodes()[GATEWAY_NODE]
-    }
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-    /// Returns the highest rate that leaves enough idle time, and the trials that found it.
-    fn find_rate(&self) -> Result<(u64, Vec<rate::RateTrial>), BenchError> {
-        let mut checked = self.open(Some(CheckedPage::Load), rate::TARGET_RATE, 0)?;
-        checked.run_for(WARM_UP)?;
-        let trials = rate::find(|rate| {
-            checked.set_rate(rate);
-            let before = CpuTimes::now(self)?;
-            checked.run_for(TRIAL_TIME)?;
-            Ok(CpuTimes::now(self)?.since(before).machine.idle_permille())
-        })?;
-        let rate = trials.last().expect("the search tries at least one rate").rate;
-        Ok((rate, trials))
-    }
-
-    /// Opens a client for a checked page, or for the unchecked page if `page` is `None`. `seed`
-    /// determines the order of keys.
-    fn open(
-        &self,
-        page: Option<CheckedPage>,
-        rate: u64,
-        seed: u64,
-    ) -> Result<SteadyClient, BenchError> {
-        let target = match page {
-            Some(page) => self.front.checked(page.as_str()),
-            None => self.front.plain(),
+    #[test]
+    fn a_ratio_includes_the_node_and_compares_within_rounds() {
+        let row = |site, traffic, rounds: [(f64, f64); 3]| Row {
+            rounds: rounds.map(|(gateway_us, node_us)| RequestCpu { gateway_us, node_us }).into(),
+            ..Row::new(site, traffic, String::new())
         };
-        let keys = match page {
-            // A single key, which the warm-up drains.
-            Some(CheckedPage::Denied) => Keys::sequence(0, 1),
-            _ => Keys::uniform(self.options.keys, seed),
-        };
-        let shape = Shape {
-            connections: to_usize(self.options.connections),
-            window: 1,
-            checks: 1,
-            checks_per_s: Some(rate),
-        };
-        SteadyClient::open(&target, shape, keys)
+        let rows = vec![
+            row(Site::NginxLimitReq, Traffic::Flood, [(1.0, 0.0); 3]),
+            row(Site::NginxLimitReq, Traffic::Saturated, [(10.0, 0.0), (40.0, 0.0), (10.0, 0.0)]),
+            row(Site::NginxLua, Traffic::Saturated, [(15.0, 5.0), (60.0, 20.0), (90.0, 0.0)]),
+        ];
+        let options = crate::arguments::parse::<AddedOptions>("").unwrap();
+        let report = CpuReport::new(&options, String::new(), rows);
+        assert_eq!(ratio(&report.rows, Site::NginxLua, Traffic::Saturated), Some(2.0));
+        assert!(report.goals[3].is_met && !report.holds(), "the module has no figure");
     }
 }

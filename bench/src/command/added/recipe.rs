@@ -15,7 +15,7 @@ const NGINX_KEY: &str =
     "set $rlnode_key $http_x_api_key;\nif ($http_x_api_key ~ [,[:cntrl:]]) { return 400; }";
 
 /// The lines for the `http` block and for the server, with which nginx uses `auth_request` at `node`.
-pub(super) fn auth_request(node: &str) -> Result<(String, String), BenchError> {
+fn auth_request(node: &str) -> Result<(String, String), BenchError> {
     let http = replaced(NGINX_HTTP, "127.0.0.1:7480 max_fails", &format!("{node} max_fails"))?;
     Ok((http, format!("{NGINX_KEY}\n{NGINX_SERVER}")))
 }

@@ -8,16 +8,12 @@ use serde::Serialize;
 use super::options::LoadOptions;
 use crate::server::LoadListener;
 
-/// The batch sizes of `--matrix`.
-const MATRIX_BATCHES: [u64; 3] = [1, 16, 64];
 /// The listeners that the echo server has too.
 const FRAMES: [LoadListener; 3] = [LoadListener::Udp, LoadListener::Unix, LoadListener::Seqpacket];
 
 /// One case to measure.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct LoadCase {
-    /// Always `figure`. The JSON report keeps this key for its readers.
-    pub(crate) role: &'static str,
     /// The node's listener.
     #[serde(rename = "door")]
     pub(crate) listener: LoadListener,
@@ -34,8 +30,7 @@ pub(crate) struct LoadCase {
 /// Returns the cases that `options` select.
 ///
 /// # Errors
-/// Fails if there are fewer connections than threads, or a server to compare with would get no case.
-/// Also fails if a listener cannot serve the TLS that `options` ask for.
+/// Fails if there are fewer connections than threads, or the echo server would get no case.
 pub(super) fn plan(
     options: &LoadOptions,
     pins: Option<&Pins>,
@@ -49,32 +44,17 @@ pub(super) fn plan(
     let listeners = match &options.addr {
         Some(node) => vec![node.listener],
         None if options.echo && options.listener.is_empty() => FRAMES.to_vec(),
-        None if options.matrix || options.listener.is_empty() => LoadListener::DEFAULT.to_vec(),
+        None if options.listener.is_empty() => LoadListener::DEFAULT.to_vec(),
         None => options.listener.clone(),
     };
-    if let Some(plain) = listeners.iter().find(|it| options.tls && !it.is_tcp()) {
-        return Err(BenchError::new(format!(
-            "`{plain}` cannot serve TLS; remove it from --listener"
-        )));
+    if options.echo && !listeners.iter().any(|it| FRAMES.contains(it)) {
+        let advice = "`--echo` compares with none of these listeners; add `udp` to --listener";
+        return Err(BenchError::new(advice));
     }
-    for (flag, is_given, served) in [
-        ("--echo", options.echo, FRAMES.as_slice()),
-        ("--nginx", options.nginx.is_some(), &[LoadListener::Auth]),
-        ("--incr", options.incr, &[LoadListener::Redis]),
-    ] {
-        if is_given && !listeners.iter().any(|it| served.contains(it)) {
-            return Err(BenchError::new(format!(
-                "`{flag}` compares with none of these listeners; add `{}` to --listener",
-                served[0]
-            )));
-        }
-    }
-    let batches = if options.matrix { MATRIX_BATCHES.as_slice() } else { options.batch.as_slice() };
     let client_cpus = pins.map(|pins| pins.client.clone());
     let mut cases = Vec::new();
     for &listener in &listeners {
-        cases.extend(batches.iter().map(|&batch| LoadCase {
-            role: "figure",
+        cases.extend(options.batch.iter().map(|&batch| LoadCase {
             listener,
             batch: to_usize(batch),
             connections: to_usize(options.connections),
@@ -95,14 +75,6 @@ mod tests {
     }
 
     #[test]
-    fn a_matrix_combines_every_listener_with_every_batch() {
-        let cases = planned("--matrix").unwrap();
-        assert_eq!(cases.len(), LoadListener::DEFAULT.len() * MATRIX_BATCHES.len());
-        assert!(cases.iter().all(|case| case.role == "figure"));
-        assert_eq!((cases[0].listener, cases[0].batch), (LoadListener::Udp, 1));
-    }
-
-    #[test]
     fn a_given_node_is_measured_at_its_own_listener() {
         let cases = planned("--addr seqpacket:///x.seq --batch 4,8").unwrap();
         assert!(cases.iter().all(|case| case.listener == LoadListener::Seqpacket));
@@ -110,22 +82,10 @@ mod tests {
     }
 
     #[test]
-    fn a_server_to_compare_with_needs_one_of_its_listeners() {
-        let all = "--three-limits --echo --nginx --incr --listener";
-        assert_eq!(planned(&format!("{all} udp,auth,redis")).unwrap().len(), 3);
-        for (listeners, flag) in
-            [("auth,redis", "--echo"), ("udp,redis", "--nginx"), ("udp,auth", "--incr")]
-        {
-            let error = planned(&format!("{all} {listeners}")).unwrap_err().to_string();
-            assert!(error.contains(flag), "{error}");
-        }
-    }
-
-    #[test]
-    fn tls_needs_listeners_on_tcp() {
-        assert!(planned("--tls --listener tcp,http,auth,redis").is_ok());
-        let error = planned("--tls --listener tcp,udp").unwrap_err().to_string();
-        assert!(error.contains("`udp`"), "{error}");
+    fn the_echo_server_needs_one_of_its_listeners() {
+        assert_eq!(planned("--echo --listener udp,auth").unwrap().len(), 2);
+        let error = planned("--echo --listener auth,redis").unwrap_err().to_string();
+        assert!(error.contains("--echo"), "{error}");
     }
 
     #[test]

@@ -68,8 +68,8 @@ fn measure_at(
     let (before, client_ns) = (server.activity()?, clock::process_cpu_ns());
     let tally = run_all(&mut clients, options.duration)?;
     let client_ns = clock::process_cpu_ns() - client_ns;
-    let server_ns = server.activity()?.zip(before).map(|(now, before)| now.since(&before).cpu_ns);
-    let peer_ns = peer_activity()?.zip(peer_before).map(|(now, before)| now.since(&before).cpu_ns);
+    let server_ns = server.activity()?.zip(before).map(|(now, before)| now.cpu_ns_since(&before));
+    let peer_ns = peer_activity()?.zip(peer_before).map(|(now, before)| now.cpu_ns_since(&before));
     Ok(LoadFigures::new(&tally, Cpu { server_ns, peer_ns, client_ns }))
 }
 

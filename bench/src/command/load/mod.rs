@@ -71,8 +71,9 @@ pub(crate) fn run(options: &LoadOptions) -> Result<LoadReport, BenchError> {
 fn start_servers(options: &LoadOptions, pins: Option<&Pins>) -> Result<Vec<Server>, BenchError> {
     let (cpus, limit) = (pins.map(|pins| &pins.server), options.limit());
     let program = options.rlnode.as_deref();
-    let redis = RedisConfig { program: &options.redis_server, cpus, has_tls: options.tls };
-    let optional = &optional_listeners(options);
+    let redis = RedisConfig { program: &options.redis_server, cpus };
+    let has_redis_listener = options.listener.contains(&LoadListener::Redis);
+    let optional: &[_] = if has_redis_listener { &[OptionalListener::Redis] } else { &[] };
     let tables = if options.three_limits { THREE_LIMITS.into() } else { limit.to_toml() };
     let config = NodeConfig { program, cpus, memory_mib: DEFAULT_MEMORY_MIB, optional, tables };
     let start = if options.member { Server::start_member } else { Server::start_node };
@@ -88,12 +89,6 @@ fn start_servers(options: &LoadOptions, pins: Option<&Pins>) -> Result<Vec<Serve
     if options.echo {
         servers.push(Server::start_echo(cpus)?);
     }
-    if let Some(nginx) = &options.nginx {
-        servers.push(Server::start_nginx(nginx.as_deref(), cpus, options.keys)?);
-    }
-    if options.incr {
-        servers.push(Server::start_incr(redis)?);
-    }
     if options.member {
         servers.push(Server::start_node(&config)?.named("standalone"));
     }
@@ -105,15 +100,6 @@ fn start_servers(options: &LoadOptions, pins: Option<&Pins>) -> Result<Vec<Serve
         servers.push(start(&NodeConfig { program: Some(before), ..config })?.named("before"));
     }
     Ok(servers)
-}
-
-fn optional_listeners(options: &LoadOptions) -> Vec<OptionalListener> {
-    let wanted = [
-        options.listener.contains(&LoadListener::Redis).then_some(OptionalListener::Redis),
-        options.listener.contains(&LoadListener::Tcp).then_some(OptionalListener::Tcp),
-        options.tls.then_some(OptionalListener::Tls),
-    ];
-    wanted.into_iter().flatten().collect()
 }
 
 /// Creates every key on every server, if requested, and returns each server's memory growth.

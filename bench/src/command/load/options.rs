@@ -23,12 +23,9 @@ const ZIPF_MAX: f64 = 5.0;
 /// Options of `rlbench load`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct LoadOptions {
-    /// Listeners to measure [default: all but tcp, auth and redis, or that of --addr]
-    #[arg(long, alias = "door", value_delimiter = ',', value_name = "LISTENER,...")]
+    /// Listeners to measure [default: all but auth and redis, or that of --addr]
+    #[arg(long, value_delimiter = ',', value_name = "LISTENER,...")]
     pub(crate) listener: Vec<LoadListener>,
-    /// Use TLS and a token for the node and Redis; only for the listeners tcp, http, auth and redis
-    #[arg(long, requires = "listener", conflicts_with_all = ["addr", "matrix", "nginx"])]
-    pub(crate) tls: bool,
     /// Checks per frame, or commands per Redis pipeline: 1 to 64
     #[arg(long, value_delimiter = ',', default_value = "1", value_name = "N,...",
           value_parser = clap::value_parser!(u64).range(1..=BATCH_MAX))]
@@ -83,22 +80,12 @@ pub(crate) struct LoadOptions {
     /// Give each key one unit, so that all measured checks are denied; implies --preload
     #[arg(long, conflicts_with = "addr")]
     pub(crate) denied: bool,
-    /// Measure the default listeners with batches of 1, 16 and 64; implies --preload
-    #[arg(long, conflicts_with_all = ["listener", "batch", "addr"])]
-    pub(crate) matrix: bool,
     /// Put the same load on Redis in alternating runs, and report the ratios
     #[arg(long)]
     pub(crate) redis: bool,
     /// Put the same load on a blocking echo server, the floor for UDP and the unix sockets
-    #[arg(long, conflicts_with = "matrix")]
-    pub(crate) echo: bool,
-    /// Put the load of `--listener auth` on nginx with three `limit_req` [default PATH: the
-    /// installed nginx]
-    #[arg(long, value_name = "PATH", requires = "three_limits")]
-    pub(crate) nginx: Option<Option<PathBuf>>,
-    /// Put the load of `--listener redis` on another Redis, with a plain INCR for each check
     #[arg(long)]
-    pub(crate) incr: bool,
+    pub(crate) echo: bool,
     /// Measure a member of three, and a standalone node beside it. With --rate, its peers get that
     /// load too
     #[arg(long, conflicts_with = "addr")]
@@ -128,7 +115,7 @@ pub(crate) struct LoadOptions {
 impl LoadOptions {
     /// Whether to create every key before the first run.
     pub(crate) fn has_preload(&self) -> bool {
-        self.preload || self.matrix || self.denied
+        self.preload || self.denied
     }
 
     /// Whether the peers of a member get checks of their own.
@@ -204,19 +191,14 @@ mod tests {
     #[test]
     fn options_that_exclude_each_other_are_refused_together() {
         for arguments in [
-            "--matrix --listener udp",
-            "--matrix --addr udp://127.0.0.1:1",
             "--addr udp://127.0.0.1:1 --rlnode x",
             "--pid 1",
             "--three-limits --denied",
             "--settle 1s --denied",
-            "--nginx",
             "--idle-peers",
-            "--tls",
-            "--tls --addr http://127.0.0.1:1",
         ] {
             assert!(load(arguments).is_err(), "{arguments}");
         }
-        assert!(load("--matrix").unwrap().has_preload());
+        assert!(load("--denied").unwrap().has_preload());
     }
 }

@@ -99,7 +99,6 @@ impl LoadReport {
             None => "uniformly chosen".into(),
         };
         let limits = if method.three_limits { ", under three limits" } else { "" };
-        let tls = if method.tls { ", over TLS with a token" } else { "" };
         let pace = match method.checks_per_s {
             Some(rate) => format!("open loop, {rate} checks/s, latency from when each was due"),
             None => "closed loop".into(),
@@ -112,7 +111,7 @@ impl LoadReport {
         };
         [
             format!("{} on {}", subjects.join(" and "), self.machine),
-            format!("{} keys of {} bytes, {order}{limits}{tls}", method.keys, method.key_bytes),
+            format!("{} keys of {} bytes, {order}{limits}", method.keys, method.key_bytes),
             format!(
                 "{pace}; medians of {} interleaved runs of {} s, each after {} s of warm-up",
                 method.runs, method.seconds, method.warmup_seconds

@@ -55,8 +55,6 @@ pub(crate) struct LoadMethod {
     pub(crate) limit: Option<LoadLimit>,
     /// Whether a check meets a bucket per key, a bucket per address and a calendar month.
     pub(crate) three_limits: bool,
-    /// Whether the connections have TLS and a token.
-    pub(crate) tls: bool,
 }
 
 /// A measured server.
@@ -104,7 +102,6 @@ impl LoadReport {
             pins,
             limit: (options.addr.is_none() && !options.three_limits).then_some(options.limit()),
             three_limits: options.three_limits,
-            tls: options.tls,
         };
         Self {
             version: env!("CARGO_PKG_VERSION"),

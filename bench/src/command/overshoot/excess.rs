@@ -164,7 +164,7 @@ mod tests {
     }
 
     fn frame(key: u64) -> ScheduledFrame {
-        ScheduledFrame { at_ns: 0, node: 0, key, checks: 9, cost: 1, burst: None }
+        ScheduledFrame { at_ns: 0, node: 0, key, checks: 9, burst: None }
     }
 
     fn seen(from_ms: u64, to_ms: u64, allowed: u64) -> FrameRecord {

@@ -1,7 +1,6 @@
 //! Runs real nodes on this machine, as a cluster or as independent nodes, and injects faults into
 //! them.
 
-use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
@@ -206,11 +205,6 @@ impl CounterSnapshot {
         }
         sum
     }
-}
-
-/// Addresses on loopback with these ports.
-pub(super) fn loopback(ports: &[u16]) -> Vec<SocketAddr> {
-    ports.iter().map(|&port| SocketAddr::from(([127, 0, 0, 1], port))).collect()
 }
 
 /// The algorithm and parameters of the limit, as TOML.

@@ -1,16 +1,14 @@
 //! Computes the figures of a run from its records and from the central limiter's decisions. It does
 //! no I/O.
 
-use bench::clock::{NS_PER_MS, NS_PER_S};
+use bench::clock::NS_PER_MS;
 use bench::convert::to_usize;
 use bench::histogram::TimeHistogram;
 use bench::units::{ms, percent};
 use serde::Serialize;
 
 use super::excess::OvershootFigures;
-use super::fairness::{jain, starvation_ns};
 use super::schedule::{WorkloadSpec, keys};
-use super::workload::Workload;
 use crate::traffic::SendFigures;
 use crate::traffic::playback::{FrameRecord, ScheduledFrame};
 
@@ -48,20 +46,10 @@ pub(super) struct UtilisationFigures {
     pub(super) central_allowed: u64,
     /// The utilisation: `allowed` in percent of `central_allowed`.
     pub(super) percent: f64,
-    /// The utilisation in the second after the first frame.
-    pub(super) first_second_percent: f64,
-    /// The percentage of checks admitted on the other nodes, if the workload floods one node.
-    pub(super) quiet_percent: Option<f64>,
     /// How many more checks the central limiter admits.
     pub(super) false_denials: u64,
-    /// Denied checks that the central limiter admits, even if the nodes admitted others instead.
-    pub(super) denied_not_by_central: u64,
     /// Checks denied because a node's share was used up.
     pub(super) share_denied: u64,
-    /// Jain's fairness index of the nodes, if they admitted any check.
-    pub(super) jain: Option<f64>,
-    /// The longest starvation of a node.
-    pub(super) starved_ms: f64,
 }
 
 /// Latency from sending a frame to its reply. One reply answers all checks of a frame.
@@ -120,7 +108,7 @@ impl RunFigures {
         Self {
             sending: SendFigures::of(frames, seen),
             excess: OvershootFigures::of(spec, unix_ns, frames, seen),
-            usage: usage(spec, frames, seen, &central, &nodes),
+            usage: usage(seen, &nodes),
             waits: waits(seen),
             bursts: spreads(frames, seen),
             nodes,
@@ -177,48 +165,17 @@ fn nodes(
     nodes
 }
 
-fn usage(
-    spec: &WorkloadSpec,
-    frames: &[ScheduledFrame],
-    seen: &[FrameRecord],
-    central: &[u64],
-    nodes: &[NodeChecks],
-) -> UtilisationFigures {
+fn usage(seen: &[FrameRecord], nodes: &[NodeChecks]) -> UtilisationFigures {
     let allowed = nodes.iter().map(|node| node.allowed).sum();
-    let central_allowed: u64 = central.iter().sum();
-    let first_ns = frames.first().map_or(0, |frame| frame.at_ns);
-    let is_first = |frame: &ScheduledFrame| frame.at_ns - first_ns < NS_PER_S;
-    let (mut first, mut first_central, mut denied_not_by_central) = (0, 0, 0);
-    for ((frame, seen), &passed) in frames.iter().zip(seen).zip(central) {
-        denied_not_by_central += passed.saturating_sub(seen.answered.allowed);
-        if is_first(frame) {
-            first += seen.answered.allowed;
-            first_central += passed;
-        }
-    }
-    let by_node = |count: fn(&NodeChecks) -> u64| nodes.iter().map(count).collect::<Vec<_>>();
-    let starved_ns = starvation_ns(frames, seen, central, spec.members);
+    let central_allowed = nodes.iter().map(|node| node.central_allowed).sum();
     UtilisationFigures {
         allowed,
         denied: nodes.iter().map(|node| node.denied).sum(),
         central_allowed,
         percent: percent(allowed, central_allowed),
-        first_second_percent: percent(first, first_central),
-        quiet_percent: quiet_percent(spec, nodes),
         false_denials: central_allowed.saturating_sub(allowed),
-        denied_not_by_central,
         share_denied: seen.iter().map(|seen| seen.answered.share).sum(),
-        jain: jain(&by_node(|node| node.asked), &by_node(|node| node.allowed)),
-        starved_ms: ms(starved_ns),
     }
-}
-
-/// The percentage of checks admitted on all nodes except the flooded one, which is the last.
-fn quiet_percent(spec: &WorkloadSpec, nodes: &[NodeChecks]) -> Option<f64> {
-    let (_, quiet) = nodes.split_last().filter(|_| spec.workload == Workload::Flooder)?;
-    let sum = |count: fn(&NodeChecks) -> u64| quiet.iter().map(count).sum::<u64>();
-    let decided = sum(|node| node.allowed + node.denied);
-    (decided > 0).then(|| percent(sum(|node| node.allowed), decided))
 }
 
 fn waits(seen: &[FrameRecord]) -> Waits {
@@ -269,6 +226,7 @@ mod tests {
     use sim::SimAlgorithm;
 
     use super::super::schedule::LimitParameters;
+    use super::super::workload::Workload;
     use super::*;
     use crate::traffic::codec::ReplyCounts;
 
@@ -279,7 +237,7 @@ mod tests {
     }
 
     fn frame(node: usize, at_ms: u64, checks: u64) -> ScheduledFrame {
-        ScheduledFrame { at_ns: at_ms * NS_PER_MS, node, key: 0, checks, cost: 1, burst: None }
+        ScheduledFrame { at_ns: at_ms * NS_PER_MS, node, key: 0, checks, burst: None }
     }
 
     fn seen(sent_ms: u64, received_ms: u64, allowed: u64, denied: u64) -> FrameRecord {
@@ -301,12 +259,10 @@ mod tests {
         let figures = RunFigures::of(&spec, 0, &frames, &all);
         let usage = figures.usage;
         assert_eq!((usage.allowed, usage.denied, usage.central_allowed), (6, 5, 8));
-        assert_eq!((usage.false_denials, usage.denied_not_by_central), (2, 5));
+        assert_eq!(usage.false_denials, 2);
         assert!((usage.percent - 75.0).abs() < 1e-9);
-        assert!((usage.first_second_percent - 80.0).abs() < 1e-9);
         assert_eq!((figures.sending.asked, figures.sending.unanswered), (20, 9));
         assert_eq!((figures.nodes[1].asked, figures.nodes[1].allowed), (12, 2));
-        assert_eq!(usage.quiet_percent, None);
     }
 
     #[test]
@@ -353,17 +309,5 @@ mod tests {
         let [spread] = figures.bursts.as_slice() else { panic!("{figures:?}") };
         assert_eq!((spread.checks, spread.allowed), (4, 2));
         assert!((spread.sent_ms - 2.0).abs() < 1e-9 && (spread.decided_ms - 6.0).abs() < 1e-9);
-    }
-
-    #[test]
-    fn quiet_nodes_are_counted_separately_from_the_flooded_one() {
-        let frames = [frame(0, 0, 4), frame(1, 0, 99)];
-        let figures = RunFigures::of(
-            &spec(Workload::Flooder),
-            0,
-            &frames,
-            &[seen(0, 1, 3, 1), seen(0, 1, 9, 90)],
-        );
-        assert_eq!(figures.usage.quiet_percent, Some(75.0));
     }
 }

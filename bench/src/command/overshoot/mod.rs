@@ -4,7 +4,6 @@
 
 mod contender;
 mod excess;
-mod fairness;
 mod fleet;
 mod measure;
 mod options;
@@ -20,9 +19,10 @@ use bench::clock::{self, NS_PER_MS};
 use bench::error::BenchError;
 use bench::local::InjectedFaults;
 
+use crate::traffic::codec::ENDPOINT;
 use crate::traffic::playback::{self, RequestNames, ScheduledFrame};
 use contender::{Contender, exchange};
-use fleet::NodesConfig;
+use fleet::{NodesConfig, OvershootNodes};
 use measure::RunFigures;
 pub(crate) use options::OvershootOptions;
 use picture::Picture;
@@ -53,8 +53,8 @@ pub(crate) fn run(options: &OvershootOptions) -> Result<OvershootReport, BenchEr
         .map(|run| options.seed.wrapping_add(run))
         .map(|seed| (seed, draw(&spec, seed)))
         .collect();
-    let bench = Bench { options, spec, faults: &faults, plans: &plans };
-    let mut sides = vec![bench.measure(Contender::subject(options, &config)?)?];
+    let bench = Bench { spec, faults: &faults, plans: &plans };
+    let mut sides = vec![bench.measure(Contender::Cluster(OvershootNodes::cluster(&config)?))?];
     let mut skipped = Vec::new();
     for &kind in &options.beside {
         match Contender::comparator(kind, options, &config, &spec) {
@@ -76,7 +76,6 @@ pub(crate) fn run(options: &OvershootOptions) -> Result<OvershootReport, BenchEr
 
 /// The setup that all contenders share.
 struct Bench<'b> {
-    options: &'b OvershootOptions,
     spec: WorkloadSpec,
     faults: &'b InjectedFaults,
     /// The seed and schedule of each run.
@@ -104,7 +103,9 @@ impl Bench<'_> {
         frames: &[ScheduledFrame],
     ) -> Result<OvershootRun, BenchError> {
         contender.wait_until_steady()?;
-        let naming = self.naming(contender, number);
+        // Each run has fresh keys.
+        let prefix = format!("overshoot-{number}-");
+        let naming = RequestNames { endpoints: vec![ENDPOINT.into()], prefix };
         let targets = contender.targets();
         let steps = self.faults.steps();
         let before = contender.snapshot()?;
@@ -129,16 +130,5 @@ impl Bench<'_> {
             may_partition: self.faults.may_partition(),
             seen,
         }))
-    }
-
-    /// Gives each run fresh keys. Given nodes outlive this program, so their keys also include the
-    /// time.
-    fn naming(&self, contender: &Contender, run: usize) -> RequestNames {
-        let prefix = &self.options.key;
-        let prefix = match contender {
-            Contender::Given(_) => format!("{prefix}{}-{run}-", clock::unix_ms()),
-            _ => format!("{prefix}{run}-"),
-        };
-        RequestNames { endpoints: vec![self.options.endpoint.clone()], prefix, max_wait_us: None }
     }
 }

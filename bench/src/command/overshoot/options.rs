@@ -1,6 +1,5 @@
 //! The options of `rlbench overshoot`.
 
-use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -29,8 +28,6 @@ const RUNS_MAX: u64 = 99;
 const LOAD_MAX: u64 = 100_000;
 /// A run keeps every reply in memory. This many take about two thirds of a gigabyte.
 const CHECKS_MAX: u64 = 10_000_000;
-/// The longest endpoint or key prefix.
-const NAME_BYTES_MAX: usize = 256;
 
 /// Another limiter that gets the same requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ValueEnum)]
@@ -42,8 +39,6 @@ pub(crate) enum Comparator {
     Local,
     /// One Redis server that all nodes share
     Redis,
-    /// rateguard 0.7, through the adapter `rateguard-node`
-    Rateguard,
 }
 
 /// Options of `rlbench overshoot`.
@@ -59,7 +54,7 @@ pub(crate) struct OvershootOptions {
           value_parser = parse_algorithm)]
     pub(crate) algorithm: SimAlgorithm,
     /// Nodes: 2 to 16
-    #[arg(long, default_value_t = 3, value_name = "N", conflicts_with = "nodes",
+    #[arg(long, default_value_t = 3, value_name = "N",
           value_parser = clap::value_parser!(u64).range(2..=MEMBERS_MAX))]
     pub(crate) members: u64,
     /// Rate of the limit: 1 to 100000 [default: the workload's]
@@ -89,31 +84,16 @@ pub(crate) struct OvershootOptions {
     #[arg(long, default_value = "200ms", value_name = "TIME", value_parser = parse_interval)]
     pub(crate) interval: Duration,
     /// Other limiters to measure with the same schedule
-    #[arg(long, value_delimiter = ',', value_name = "NAME,...", conflicts_with = "nodes")]
+    #[arg(long, value_delimiter = ',', value_name = "NAME,...")]
     pub(crate) beside: Vec<Comparator>,
     #[command(flatten)]
     pub(crate) faults: FaultOptions,
-    /// UDP listeners of a running cluster; give its limit with `--rate` and `--burst`
-    #[arg(long, value_delimiter = ',', value_name = "HOST:PORT,...", value_parser = parse_node,
-          requires = "rate", requires = "burst",
-          conflicts_with_all = ["delay", "jitter", "loss", "duplicate", "reorder",
-                                "kill", "pause", "cut"])]
-    pub(crate) nodes: Vec<SocketAddr>,
-    /// Endpoint that every check names
-    #[arg(long, default_value = "GET /", value_name = "ENDPOINT", value_parser = parse_name)]
-    pub(crate) endpoint: String,
-    /// Prefix of every key; each run adds its own suffix
-    #[arg(long, default_value = "overshoot-", value_name = "TEXT", value_parser = parse_name)]
-    pub(crate) key: String,
     /// Path of rlnode [default: next to this program]
-    #[arg(long, value_name = "PATH", conflicts_with = "nodes")]
+    #[arg(long, value_name = "PATH")]
     pub(crate) rlnode: Option<PathBuf>,
     /// Path of redis-server
     #[arg(long, value_name = "PATH", default_value = "redis-server")]
     pub(crate) redis_server: PathBuf,
-    /// Path of rateguard-node [default: next to this program]
-    #[arg(long, value_name = "PATH")]
-    pub(crate) rateguard: Option<PathBuf>,
     /// Write a chart of the first run to this file
     #[arg(long, value_name = "FILE")]
     pub(crate) svg: Option<PathBuf>,
@@ -155,10 +135,7 @@ impl OvershootOptions {
     /// Fails if the options conflict or the run is too large.
     pub(super) fn spec(&self) -> Result<WorkloadSpec, String> {
         let defaults = self.workload.defaults();
-        let members = match self.nodes.len() {
-            0 => to_usize(self.members),
-            given => given,
-        };
+        let members = to_usize(self.members);
         let limit = LimitParameters {
             per_s: self.rate.unwrap_or(defaults.rate),
             burst: self.burst.unwrap_or(defaults.burst),
@@ -251,18 +228,6 @@ fn parse_permille(text: &str) -> Result<u64, String> {
     permille.filter(|permille| (1..=100_000_000).contains(permille)).ok_or_else(fail)
 }
 
-fn parse_node(text: &str) -> Result<SocketAddr, String> {
-    let fail = || format!("`{text}` is not a valid address; write HOST:PORT");
-    text.to_socket_addrs().ok().and_then(|mut found| found.next()).ok_or_else(fail)
-}
-
-fn parse_name(text: &str) -> Result<String, String> {
-    if text.is_empty() || text.len() > NAME_BYTES_MAX {
-        return Err(format!("`{text}` must have 1 to {NAME_BYTES_MAX} bytes"));
-    }
-    Ok(text.to_owned())
-}
-
 #[cfg(test)]
 mod tests {
 
@@ -274,8 +239,8 @@ mod tests {
 
     #[test]
     fn omitted_options_come_from_the_workload() {
-        let spec = overshoot("small --members 5").unwrap().spec().unwrap();
-        assert_eq!((spec.limit, spec.members), (LimitParameters { per_s: 20, burst: 20 }, 5));
+        let spec = overshoot("mixed --members 5").unwrap().spec().unwrap();
+        assert_eq!((spec.limit, spec.members), (LimitParameters { per_s: 200, burst: 100 }, 5));
         let spec = overshoot("--load 20 --burst 7").unwrap().spec().unwrap();
         assert_eq!((spec.workload, spec.load_permille), (Workload::Steady, 20_000));
         assert_eq!(spec.limit, LimitParameters { per_s: 1000, burst: 7 });
@@ -329,17 +294,6 @@ mod tests {
         assert!(spec(&format!("{log} --rate 3000")).unwrap_err().contains("whole milliseconds"));
         assert!(spec(&format!("{log} --beside static")).unwrap_err().contains("--beside"));
         assert!(overshoot("--algorithm bucket").unwrap_err().contains("`bucket`"));
-    }
-
-    #[test]
-    fn given_nodes_exclude_faults_and_comparisons() {
-        let given = "--nodes 127.0.0.1:7400,127.0.0.1:7401 --rate 10 --burst 20";
-        assert_eq!(overshoot(given).unwrap().spec().unwrap().members, 2);
-        for more in ["--kill a@1s..2s", "--loss 1%", "--beside redis", "--members 2"] {
-            assert!(overshoot(&format!("{given} {more}")).is_err(), "{more}");
-        }
-        assert!(overshoot("--nodes 127.0.0.1:7400 --rate 10").is_err());
-        assert!(overshoot("--nodes nowhere --rate 10 --burst 10").is_err());
     }
 
     #[test]

@@ -63,9 +63,7 @@ impl fmt::Display for OvershootMethod {
         if let Some(load) = self.load {
             write!(f, ", load {load} x the rate")?;
         }
-        if let Some(interval_ms) = self.interval_ms {
-            write!(f, ", sync round every {interval_ms} ms")?;
-        }
+        write!(f, ", sync round every {} ms", self.interval_ms)?;
         write!(f, "; {} run(s) of {} s from seed {}", self.runs, self.seconds, self.seed)?;
         if !self.faults.is_empty() {
             write!(f, "\nfaults, for rlnode only: {}", self.faults)?;
@@ -104,12 +102,8 @@ impl OvershootReport {
             .column("denied", |side| side.sum(|it| it.usage.denied))
             .column("central allows", |side| side.sum(|it| it.usage.central_allowed))
             .column("utilisation %", |side| side.least(|it| Some(it.usage.percent)))
-            .column("1st s %", |side| side.least(|it| Some(it.usage.first_second_percent)))
             .column("false denials", |side| side.sum(|it| it.usage.false_denials))
             .column("share denials", |side| side.sum(|it| it.usage.share_denied))
-            .column("Jain", |side| side.least(|it| it.usage.jain))
-            .column("starved ms", |side| side.most(|it| it.usage.starved_ms))
-            .column("quiet %", |side| side.least(|it| it.usage.quiet_percent))
     }
 
     fn waits(&self) -> Table<&ContenderRuns> {

@@ -38,8 +38,8 @@ pub(super) struct OvershootMethod {
     pub(super) seconds: u64,
     pub(super) seed: u64,
     pub(super) runs: u64,
-    /// The sync interval, if the bench started the nodes.
-    pub(super) interval_ms: Option<u64>,
+    /// The sync interval.
+    pub(super) interval_ms: u64,
     /// A description of the injected faults, or an empty string.
     #[serde(rename = "trouble")]
     pub(super) faults: String,
@@ -155,7 +155,7 @@ impl OvershootMethod {
             seconds: spec.seconds,
             seed: options.seed,
             runs: options.runs,
-            interval_ms: options.nodes.is_empty().then_some(interval_ms),
+            interval_ms,
             faults: faults.to_string(),
         }
     }

@@ -21,12 +21,8 @@ const FRAME_CHECKS_MAX: u64 = 64;
 const FRAMES_PER_S_MAX: u64 = 4000;
 /// How long a client stays with a node before it moves on.
 const STAY_NS: u64 = NS_PER_S / 4;
-/// Checks per page load.
-const PAGE_CALLS: usize = 8;
 /// An initial quiet time, so that the first request finds the nodes idle.
 const LEAD_NS: u64 = NS_PER_S / 4;
-/// The time between usage just below the early flush threshold and the following burst.
-const SNEAK_NS: u64 = 10 * NS_PER_MS;
 /// The longest lead of a burst before a window's edge. Ten nodes decide a burst in half this time.
 const EDGE_NS: u64 = 40 * NS_PER_MS;
 /// The shortest interval between bursts, in which the nodes replicate their usage.
@@ -63,24 +59,10 @@ pub(crate) fn draw(spec: &WorkloadSpec, seed: u64) -> Vec<ScheduledFrame> {
     let mut builder = ScheduleBuilder { spec, rng: Rng::new(seed), frames: Vec::new(), bursts: 0 };
     let (end_ns, load) = (spec.seconds * NS_PER_S, spec.load());
     match spec.workload {
-        Workload::Steady | Workload::Small => builder.shared(0, end_ns, load, |_| 1),
-        Workload::Skewed => builder.shared(0, end_ns, load, |node| SKEW / (node as u64 + 1)),
+        Workload::Steady => builder.shared(0, end_ns, load, |_| 1),
         Workload::Rotating => builder.rotating(0, end_ns, load),
-        Workload::FirstSecond => {
-            let node = builder.any_node();
-            builder.stream(node, (LEAD_NS, end_ns), load);
-        }
-        Workload::Burst => builder.bursts(end_ns, 0),
-        Workload::NearTheta => {
-            // An idle node may have 1/N of the burst in flight, and flushes early at a quarter of
-            // that.
-            let quarter = spec.limit.burst.div_ceil(4 * spec.members as u64);
-            builder.bursts(end_ns, quarter.saturating_sub(1));
-        }
+        Workload::Burst => builder.bursts(end_ns),
         Workload::WindowEdge => builder.edges(end_ns),
-        Workload::PageLoad => builder.pages(end_ns, load),
-        Workload::Flooder => builder.flooder(end_ns, load),
-        Workload::Showcase => builder.showcase(end_ns),
         Workload::Mixed => builder.mixed(end_ns),
     }
     let mut frames = builder.frames;
@@ -223,16 +205,14 @@ impl ScheduleBuilder<'_> {
                     node,
                     key: 0,
                     checks,
-                    cost: 1,
                     burst: Some(self.bursts),
                 });
             }
         }
     }
 
-    /// Adds a whole burst on every node whenever the bucket has refilled. Each node gets `sneak`
-    /// checks shortly before.
-    fn bursts(&mut self, end_ns: u64, sneak: u64) {
+    /// Adds a whole burst on every node whenever the bucket has refilled.
+    fn bursts(&mut self, end_ns: u64) {
         let burst = self.spec.limit.burst;
         // Wait two periods, because the bucket must first repay any debt.
         let every_ns = self.spec.period_ns().saturating_mul(2).max(BURST_EVERY_NS);
@@ -240,13 +220,7 @@ impl ScheduleBuilder<'_> {
         while at_ns < end_ns {
             // Randomise the phase relative to the sync rounds.
             let drawn_ns = at_ns + draw_below(&mut self.rng, every_ns / 4);
-            if sneak > 0 {
-                for node in 0..self.spec.members {
-                    let before = ScheduledFrame::single(drawn_ns, node, 0);
-                    self.frames.extend(std::iter::repeat_n(before, to_usize(sneak)));
-                }
-            }
-            self.burst(drawn_ns + SNEAK_NS, burst);
+            self.burst(drawn_ns, burst);
             at_ns = at_ns.saturating_add(every_ns);
         }
     }
@@ -264,43 +238,6 @@ impl ScheduleBuilder<'_> {
             self.burst(edge_ns + after_ns, burst);
             edge_ns = edge_ns.saturating_add(every.saturating_mul(period_ns));
         }
-    }
-
-    /// Adds page loads, each with a new key at a random node.
-    fn pages(&mut self, end_ns: u64, checks_per_s: u64) {
-        let pages_per_s = (checks_per_s / PAGE_CALLS as u64).max(1);
-        let every_ns = NS_PER_S / pages_per_s;
-        for (key, at_ns) in (0..).zip((LEAD_NS..end_ns).step_by(to_usize(every_ns).max(1))) {
-            let at_ns = at_ns + draw_below(&mut self.rng, every_ns.max(1));
-            let node = self.any_node();
-            let call = ScheduledFrame::single(at_ns, node, key);
-            self.frames.extend(std::iter::repeat_n(call, PAGE_CALLS));
-        }
-    }
-
-    fn flooder(&mut self, end_ns: u64, checks_per_s: u64) {
-        let last = self.spec.members - 1;
-        let quiet = (self.spec.limit.per_s / (2 * self.members())).max(1);
-        for node in 0..last {
-            self.stream(node, (0, end_ns), quiet);
-        }
-        self.stream(last, (0, end_ns), checks_per_s);
-    }
-
-    /// Adds the phases of the showcase, in twelfths of the run: a lone burst (1), light skewed load
-    /// (2 and 3), moving overload (4 to 7), a pause (8 and 9), then a burst and uneven overload.
-    fn showcase(&mut self, end_ns: u64) {
-        let at = |twelfth: u64| end_ns / 12 * twelfth;
-        let (rate, load) = (self.spec.limit.per_s, self.spec.load());
-        self.burst(at(1) / 2, self.spec.limit.burst);
-        self.shared(at(1), at(3), scaled(rate, 700), |node| SKEW / (node as u64 + 1));
-        let members = self.spec.members;
-        for part in 3..7 {
-            let most = to_usize(part) % members;
-            self.shared(at(part), at(part + 1), load, |node| if node == most { 6 } else { 1 });
-        }
-        self.burst(at(9), self.spec.limit.burst);
-        self.shared(at(9), end_ns, load, |node| if node == 0 { 1 } else { 4 });
     }
 
     /// Adds three phases within the limit, in which every denial is an error, and two above it.
@@ -357,7 +294,7 @@ mod tests {
                 assert!(frames.is_sorted_by_key(|frame| frame.at_ns));
                 for frame in &frames {
                     assert!(frame.node < members && (1..=FRAME_CHECKS_MAX).contains(&frame.checks));
-                    // Their random offset can move bursts and pages slightly past the end.
+                    // Their random offset can move bursts slightly past the end.
                     assert!(frame.at_ns < (spec.seconds + 1) * NS_PER_S, "{workload:?}");
                 }
             }
@@ -366,13 +303,9 @@ mod tests {
 
     #[test]
     fn load_is_that_of_the_command_line() {
-        for (workload, permille) in [
-            (Workload::Steady, 950),
-            (Workload::Steady, 20_000),
-            (Workload::Skewed, 1500),
-            (Workload::Rotating, 1500),
-            (Workload::Small, 1500),
-        ] {
+        for (workload, permille) in
+            [(Workload::Steady, 950), (Workload::Steady, 20_000), (Workload::Rotating, 1500)]
+        {
             let spec = WorkloadSpec { load_permille: permille, ..spec(workload, 3) };
             let asked = checks(&draw(&spec, 1));
             let expected = spec.limit.per_s * permille / 1000 * spec.seconds;
@@ -420,52 +353,11 @@ mod tests {
     }
 
     #[test]
-    fn near_theta_stays_below_a_quarter_of_the_share() {
-        let frames = draw(&spec(Workload::NearTheta, 5), 1);
-        let first_ns = frames[0].at_ns;
-        let before = frames.iter().take_while(|frame| frame.at_ns == first_ns);
-        let by_first: u64 = checks(before.filter(|frame| frame.node == 0));
-        // A quarter of a fifth of 1000 is 50.
-        assert_eq!(by_first, 49);
-    }
-
-    #[test]
-    fn a_page_is_eight_calls_of_a_key_of_its_own_at_one_node() {
-        let frames = draw(&spec(Workload::PageLoad, 10), 1);
-        for key in keys(&frames) {
-            let page: Vec<_> = frames.iter().filter(|frame| frame.key == key).collect();
-            assert_eq!(page.len(), 8);
-            assert!(
-                page.iter().all(|frame| (frame.at_ns, frame.node) == (page[0].at_ns, page[0].node))
-            );
-        }
-        assert!(keys(&frames).len() > 100);
-    }
-
-    #[test]
-    fn only_the_flooded_node_is_overloaded() {
-        let spec = spec(Workload::Flooder, 5);
-        let frames = draw(&spec, 1);
-        let of = |node| checks(frames.iter().filter(|frame| frame.node == node));
-        assert!((990..=1010).contains(&of(0)), "{}", of(0));
-        assert!(of(4) > 190_000);
-    }
-
-    #[test]
     fn the_mixed_phases_match_their_labels() {
         let mut phases = vec![[0; 3]; Workload::Mixed.phases().len()];
         for frame in draw(&spec(Workload::Mixed, 3), 1) {
             phases[to_usize(frame.at_ns / (3 * NS_PER_S))][frame.node] += frame.checks;
         }
         assert_eq!(phases, [[180; 3], [294, 147, 96], [0, 0, 540], [100; 3], [600; 3]]);
-    }
-
-    #[test]
-    fn the_showcase_pauses() {
-        let frames = draw(&spec(Workload::Showcase, 3), 1);
-        let second =
-            |from: u64| frames.iter().filter(|frame| frame.at_ns / NS_PER_S == from).count();
-        assert_eq!((second(7), second(8)), (0, 0));
-        assert!(second(5) > 0 && second(11) > 0);
     }
 }

@@ -9,27 +9,12 @@ use serde::Serialize;
 pub(crate) enum Workload {
     /// Every node gets the same load
     Steady,
-    /// The k-th node gets 1/k of the first node's load
-    Skewed,
     /// One client, which moves on to the next node every 250 ms
     Rotating,
-    /// One idle node suddenly gets all load; shows the utilisation of the first second
-    FirstSecond,
     /// Every node gets the whole burst at once, in frames of 64, and again after each refill
     Burst,
-    /// An idle node gets eight checks at once, each time for a new key
-    PageLoad,
-    /// The last node gets 20 times the rate, and each other node half of rate / N
-    Flooder,
-    /// Every node's usage stays just below an early flush, and then a burst follows
-    NearTheta,
-    /// Like steady, under a limit of 20/s with a burst of 20
-    Small,
     /// Every node gets the whole burst just before and just after a window's edge
     WindowEdge,
-    /// A burst, uneven load, 3 times the rate moving between nodes, a pause, then
-    /// another burst and overload
-    Showcase,
     /// Five phases: 90 % of the rate spread evenly, skewed and at one node, then a burst on every
     /// node, then an even flood of `--load`
     Mixed,
@@ -53,16 +38,9 @@ impl Workload {
     pub(crate) fn as_str(self) -> &'static str {
         match self {
             Self::Steady => "steady",
-            Self::Skewed => "skewed",
             Self::Rotating => "rotating",
-            Self::FirstSecond => "first-second",
             Self::Burst => "burst",
-            Self::PageLoad => "page-load",
-            Self::Flooder => "flooder",
-            Self::NearTheta => "near-theta",
-            Self::Small => "small",
             Self::WindowEdge => "window-edge",
-            Self::Showcase => "showcase",
             Self::Mixed => "mixed",
         }
     }
@@ -77,14 +55,8 @@ impl Workload {
     pub(crate) fn defaults(self) -> Defaults {
         let usual = Defaults { rate: 1000, burst: 1000, load_permille: 1500, seconds: 10 };
         match self {
-            Self::Steady | Self::Skewed | Self::Rotating => usual,
-            Self::FirstSecond => Defaults { load_permille: 2000, seconds: 4, ..usual },
-            Self::Burst | Self::NearTheta | Self::WindowEdge => Defaults { seconds: 8, ..usual },
-            // A page of 8 every 20 ms.
-            Self::PageLoad => Defaults { rate: 1, burst: 20, load_permille: 400_000, ..usual },
-            Self::Flooder => Defaults { load_permille: 20_000, ..usual },
-            Self::Small => Defaults { rate: 20, burst: 20, ..usual },
-            Self::Showcase => Defaults { rate: 200, burst: 100, load_permille: 3000, seconds: 12 },
+            Self::Steady | Self::Rotating => usual,
+            Self::Burst | Self::WindowEdge => Defaults { seconds: 8, ..usual },
             Self::Mixed => Defaults { rate: 200, burst: 100, load_permille: 3000, seconds: 15 },
         }
     }
@@ -99,7 +71,7 @@ impl Workload {
 
     /// Whether the workload consists of bursts, so that `--load` does not apply.
     pub(crate) fn has_own_load(self) -> bool {
-        matches!(self, Self::Burst | Self::NearTheta | Self::WindowEdge)
+        matches!(self, Self::Burst | Self::WindowEdge)
     }
 }
 

@@ -1,261 +1,233 @@
-//! The report of `rlbench sync`, as text and JSON.
+//! The report of `rlbench sync --hosts`. A case with a fault shows that instead of any figure.
 
-use bench::clock;
-use bench::histogram::TimeHistogram;
 use serde::Serialize;
 
-use super::marker::{MarkerKind, MarkerTimes};
 use super::options::SyncOptions;
-use super::sender::{IDLE, WARM_UP};
+use super::run::WARM_UP;
 use crate::procfs::Machine;
-use crate::report::{Page, Report, Table};
+use crate::report::{Page, Report, Table, median};
 
-const BYTES_PER_KB: f64 = 1e3;
-
-/// The results for all numbers of peers.
-#[derive(Clone, Debug, Serialize)]
-pub(crate) struct SyncReport {
+/// The results of all cases.
+#[derive(Debug, Serialize)]
+pub(crate) struct SizingReport {
     machine: Machine,
     keys: u64,
-    interval_ms: u128,
-    /// The length of the cost measurement, and also of the delay measurement.
+    /// The measured time of each run.
     seconds: f64,
-    cells: Vec<SyncCase>,
+    /// Whether each cell is the result of a search for the ceiling.
+    is_search: bool,
+    cells: Vec<SizingCase>,
 }
 
-/// The results for one number of peers.
-#[derive(Clone, Debug, Serialize)]
-pub(super) struct SyncCase {
-    pub(super) peers: usize,
-    /// The cost under load.
+/// The size and the load of a cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+pub(super) struct FleetLoad {
+    /// The members, including the real one.
+    pub(super) hosts: u64,
+    /// The checks of each host.
+    pub(super) checks_per_s: u64,
+    /// The limits that every check meets.
+    pub(super) limits: u64,
+    pub(super) keys: u64,
+}
+
+/// The runs of one program under one load.
+#[derive(Debug, Serialize)]
+pub(super) struct SizingCase {
     #[serde(flatten)]
-    pub(super) cost: SyncCost,
-    /// The baseline, with all links open and no load.
-    pub(super) idle: SyncCost,
-    pub(super) delivery: [DelayFigures; 3],
-    pub(super) faults: SyncAnomalies,
+    pub(super) load: FleetLoad,
+    pub(super) program: &'static str,
+    pub(super) runs: Vec<SizingRun>,
+    /// What a standalone node has needed for the same checks after each run, if it has kept up.
+    pub(super) standalone_cpu_percent: Vec<Option<f64>>,
+    /// What has ended the search for the ceiling.
+    pub(super) ceiling: Option<Ceiling>,
 }
 
-/// The traffic and CPU time of replication.
+/// The lowest rate of a search that did not count.
 #[derive(Clone, Copy, Debug, Serialize)]
-pub(super) struct SyncCost {
-    /// Units that the sender admitted per second.
-    pub(super) spends_per_s: f64,
-    /// Batches that the sender wrote per second; each goes to every peer.
-    pub(super) batches_per_s: f64,
-    /// Deltas in those batches per second.
+pub(super) struct Ceiling {
+    pub(super) fails_at_checks_per_s: u64,
+    pub(super) fault: SizingFault,
+}
+
+/// The outcome of one run.
+#[derive(Clone, Copy, Debug, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum SizingRun {
+    Figures(MemberFigures),
+    Fault(SizingFault),
+}
+
+/// What the real member has used. A CPU figure is in percent of one CPU.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub(super) struct MemberFigures {
+    /// The units of a sample, or 1.
+    pub(super) weight: f64,
+    /// The deltas and batches from all peers.
     pub(super) deltas_per_s: f64,
-    /// Bytes per second sent to each peer, excluding the overhead of QUIC.
-    pub(super) bytes_per_s_and_peer: f64,
-    /// CPU time of the sender's sync thread, in percent of one CPU.
-    pub(super) sender_cpu_percent: f64,
-    /// CPU time of the peers' process, divided by the peers.
-    pub(super) peer_cpu_percent: f64,
+    pub(super) batches_per_s: f64,
+    pub(super) process_cpu_percent: f64,
+    pub(super) sync_cpu_percent: f64,
+    /// The same CPU times, divided by the deltas from the peers.
+    pub(super) process_ns_per_delta: f64,
+    pub(super) sync_ns_per_delta: f64,
+    /// The UDP payload of all links.
+    pub(super) mbit_per_s_in: f64,
+    pub(super) mbit_per_s_out: f64,
+    /// The UDP datagrams of both directions together.
+    pub(super) packets_per_s: f64,
+    /// Resident memory at the end.
+    pub(super) memory_mib: f64,
+    /// The time from a peer's batch to its acknowledgement.
+    pub(super) ack_p99_ms: f64,
+    /// The member's own checks that it denied, in the whole run.
+    pub(super) denied_checks: f64,
+    /// The thread of all scripted peers.
+    pub(super) peers_cpu_percent: f64,
 }
 
-impl SyncCase {
-    /// CPU nanoseconds above the baseline: per delta and peer at the sender, and per delta at a
-    /// peer.
-    fn ns_per_delta(&self) -> [f64; 2] {
-        const NS_PER_PERCENT_AND_S: f64 = clock::NS_PER_S as f64 / 100.0;
-        let (loaded, idle) = (&self.cost, &self.idle);
-        let sender = (loaded.sender_cpu_percent - idle.sender_cpu_percent) / self.peers as f64;
-        let peer = loaded.peer_cpu_percent - idle.peer_cpu_percent;
-        [sender, peer].map(|percent| percent * NS_PER_PERCENT_AND_S / loaded.deltas_per_s)
-    }
+/// Why a run does not count.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum SizingFault {
+    Behind,
+    Partition,
+    MemoryFull,
+    Unapplied,
+    OwnChecks,
+    PeersLate,
+    MachineBusy,
+    TooFewKeys,
 }
 
-/// Events at any member that invalidate the run.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
-pub(super) struct SyncAnomalies {
-    /// Checks of the load that were denied.
-    pub(super) denied: u64,
-    /// Buckets that did not fit into the table of hot buckets.
-    pub(super) rows_full: u64,
-    /// Received deltas that were dropped for lack of space.
-    pub(super) dropped: u64,
-    /// Partitions that the members detected.
-    pub(super) splits: u64,
-}
-
-/// The quantiles of one kind of replication delay.
-#[derive(Clone, Debug, Serialize)]
-pub(super) struct DelayFigures {
-    what: &'static str,
-    /// Samples over all peers.
-    deliveries: u64,
-    p50_ms: f64,
-    p99_ms: f64,
-    longest_ms: f64,
-}
-
-/// Histograms of the replication delay.
-pub(super) struct Delivery {
-    early: DelayHistogram,
-    with_wait: DelayHistogram,
-    from_round: DelayHistogram,
-}
-
-struct DelayHistogram {
-    count: u64,
-    times: TimeHistogram,
-}
-
-impl DelayHistogram {
-    fn new() -> Self {
-        Self { count: 0, times: TimeHistogram::new() }
-    }
-
-    fn record(&mut self, ns: u64) {
-        self.count += 1;
-        self.times.record(ns);
-    }
-
-    fn summary(&self, what: &'static str) -> DelayFigures {
-        let ms = |quantile| self.times.at(quantile) as f64 / clock::NS_PER_MS as f64;
-        let (p50_ms, p99_ms, longest_ms) = (ms(0.5), ms(0.99), ms(1.0));
-        DelayFigures { what, deliveries: self.count, p50_ms, p99_ms, longest_ms }
-    }
-}
-
-impl Delivery {
-    pub(super) fn new() -> Self {
-        Self {
-            early: DelayHistogram::new(),
-            with_wait: DelayHistogram::new(),
-            from_round: DelayHistogram::new(),
+impl SizingFault {
+    fn as_str(self) -> &'static str {
+        match self {
+            Self::Behind => "the member fell behind",
+            Self::Partition => "the member lost a peer",
+            Self::MemoryFull => "the member's memory was full",
+            Self::Unapplied => "the member did not apply all deltas",
+            Self::OwnChecks => "the member's own checks fell behind",
+            Self::PeersLate => "the scripted peers fell behind",
+            Self::MachineBusy => "other programs slowed the member down",
+            Self::TooFewKeys => "the keys would exceed their limit; raise `--keys`",
         }
     }
 
-    /// Records that a marker was first seen at a peer at `seen_ns`.
-    pub(super) fn record(&mut self, kind: MarkerKind, spent: MarkerTimes, seen_ns: u64) {
-        let taken_ns = seen_ns.saturating_sub(spent.at_ns);
-        match kind {
-            MarkerKind::Early => self.early.record(taken_ns),
-            MarkerKind::SyncRound => {
-                self.with_wait.record(taken_ns);
-                // A marker checked during a sync round can leave with it, before the recorded next
-                // round is due.
-                if let Some(taken_ns) = seen_ns.checked_sub(spent.round_ns) {
-                    self.from_round.record(taken_ns);
-                }
-            }
-        }
-    }
-
-    pub(super) fn summaries(&self) -> [DelayFigures; 3] {
-        [
-            self.early.summary("early flush: from the check"),
-            self.from_round.summary("sync round: from its due time"),
-            self.with_wait.summary("sync round: from the check"),
-        ]
+    /// Whether this shows a bound of the member, and not one of the bench.
+    fn is_overload(self) -> bool {
+        matches!(self, Self::Behind | Self::Partition | Self::MemoryFull)
     }
 }
 
-impl SyncReport {
-    pub(super) fn new(options: &SyncOptions, cells: Vec<SyncCase>) -> Self {
+impl SizingCase {
+    pub(super) fn new(load: FleetLoad, program: &'static str) -> Self {
+        Self { load, program, runs: Vec::new(), standalone_cpu_percent: Vec::new(), ceiling: None }
+    }
+
+    /// Returns the first fault of any run.
+    pub(super) fn fault(&self) -> Option<SizingFault> {
+        self.runs.iter().find_map(|run| match run {
+            SizingRun::Fault(fault) => Some(*fault),
+            SizingRun::Figures(_) => None,
+        })
+    }
+
+    /// Returns `figure` of each run, unless any has a fault.
+    fn each(&self, figure: fn(&MemberFigures) -> f64) -> Option<Vec<f64>> {
+        let of_run = |run: &SizingRun| match run {
+            SizingRun::Figures(figures) => Some(figure(figures)),
+            SizingRun::Fault(_) => None,
+        };
+        self.runs.iter().map(of_run).collect()
+    }
+
+    fn median(&self, figure: fn(&MemberFigures) -> f64) -> Option<f64> {
+        median(self.each(figure)?.into_iter())
+    }
+
+    /// Returns the median CPU of the standalone nodes, unless any has fallen behind.
+    fn standalone_median(&self) -> Option<f64> {
+        let each: Option<Vec<_>> = self.standalone_cpu_percent.iter().copied().collect();
+        median(each?.into_iter())
+    }
+}
+
+impl SizingReport {
+    pub(super) fn new(options: &SyncOptions, cells: Vec<SizingCase>) -> Self {
         Self {
             machine: Machine::this(),
-            keys: options.hot_keys(),
-            interval_ms: options.interval.as_millis(),
+            keys: options.keys,
             seconds: options.duration.as_secs_f64(),
+            is_search: options.ceiling,
             cells,
         }
     }
+
+    /// Starts a table with the columns that name a case.
+    fn cases(&self) -> Table<&SizingCase> {
+        let has_before = self.cells.iter().any(|it| it.program != self.cells[0].program);
+        Table::of(&self.cells)
+            .column("hosts", |it| it.load.hosts)
+            .column("checks/s each", |it| it.load.checks_per_s)
+            .column("limits", |it| it.load.limits)
+            .label("program", |it| has_before.then_some(it.program))
+    }
+
+    /// Returns the median ratio of the thread's CPU per delta, over the pairs of runs.
+    fn ratio_to_before(&self, case: &SizingCase) -> Option<f64> {
+        let is_before = |it: &&SizingCase| it.load == case.load && it.program != case.program;
+        let is_first_program = case.program == self.cells[0].program;
+        let before = self.cells.iter().find(is_before).filter(|_| is_first_program)?;
+        let ours = case.each(|it| it.sync_ns_per_delta)?;
+        let theirs = before.each(|it| it.sync_ns_per_delta)?;
+        median(ours.iter().zip(theirs).map(|(ours, theirs)| ours / theirs))
+    }
 }
 
-impl Report for SyncReport {
+impl Report for SizingReport {
     fn page(&self) -> Page {
-        let Self { machine, keys, interval_ms, seconds, cells } = self;
+        let Self { machine, keys, seconds, .. } = self;
         let method = format!(
-            "members on {machine}\n{keys} keys, each checked at one member every {interval_ms} ms: \
-             idle for {} s, warm-up {} s, cost measured for {seconds} s, delay for {seconds} s",
-            IDLE.as_secs(),
+            "one real member and scripted peers on {machine}\n\
+             all hosts check {keys} keys at random: warm-up {} s, measured for {seconds} s",
             WARM_UP.as_secs()
         );
-        let cost = Table::of(cells)
-            .column("peers", |it| it.peers)
-            .column("batches/s", |it| it.cost.batches_per_s)
-            .column("deltas/s", |it| it.cost.deltas_per_s)
-            .column("kB/s to each peer", |it| it.cost.bytes_per_s_and_peer / BYTES_PER_KB)
-            .column("sender CPU %", |it| it.cost.sender_cpu_percent)
-            .column("without load", |it| it.idle.sender_cpu_percent)
-            .column("ns/delta to each", |it| it.ns_per_delta()[0])
-            .column("peer CPU %", |it| it.cost.peer_cpu_percent)
-            .column("without load", |it| it.idle.peer_cpu_percent)
-            .column("ns/delta", |it| it.ns_per_delta()[1]);
-        let delays = cells.iter().flat_map(|case| case.delivery.iter().map(|it| (case.peers, it)));
-        let delays = Table::of(delays)
-            .column("peers", |it| it.0)
-            .label("time until a peer has the usage", |it| it.1.what)
-            .column("p50 ms", |it| it.1.p50_ms)
-            .column("p99 ms", |it| it.1.p99_ms)
-            .column("longest ms", |it| it.1.longest_ms)
-            .column("deliveries", |it| it.1.deliveries);
-        let faults = Table::of(cells)
-            .column("peers", |it| it.peers)
-            .column("denied", |it| it.faults.denied)
-            .column("hot buckets refused", |it| it.faults.rows_full)
-            .column("deltas dropped", |it| it.faults.dropped)
-            .column("partitions", |it| it.faults.splits);
-        let verdict = if self.holds() { "the figures count" } else { "the figures DO NOT COUNT" };
-        Page::new(method).table(cost).table(delays).detail(faults).notes([verdict])
+        let cost = self
+            .cases()
+            .column("weight", |it| it.median(|it| it.weight).filter(|it| *it > 1.0))
+            .column("deltas/s", |it| it.median(|it| it.deltas_per_s))
+            .column("process CPU %", |it| it.median(|it| it.process_cpu_percent))
+            .column("standalone CPU %", |it| it.standalone_median())
+            .column("thread CPU %", |it| it.median(|it| it.sync_cpu_percent))
+            .column("thread ns/delta", |it| it.median(|it| it.sync_ns_per_delta))
+            .column("/ before", |it| self.ratio_to_before(it))
+            .column("Mbit/s in", |it| it.median(|it| it.mbit_per_s_in))
+            .column("Mbit/s out", |it| it.median(|it| it.mbit_per_s_out))
+            .column("packets/s", |it| it.median(|it| it.packets_per_s))
+            .column("MiB", |it| it.median(|it| it.memory_mib))
+            .label("DOES NOT COUNT", |it| it.fault().map(SizingFault::as_str))
+            .column("fails at checks/s", |it| it.ceiling.map(|it| it.fails_at_checks_per_s))
+            .label("because", |it| it.ceiling.map(|it| it.fault.as_str()));
+        let details = self
+            .cases()
+            .column("batches/s", |it| it.median(|it| it.batches_per_s))
+            .column("process ns/delta", |it| it.median(|it| it.process_ns_per_delta))
+            .column("acknowledged, p99 ms", |it| it.median(|it| it.ack_p99_ms))
+            .column("own checks denied", |it| it.median(|it| it.denied_checks))
+            .column("peers' CPU %", |it| it.median(|it| it.peers_cpu_percent));
+        let verdict = match (self.holds(), self.is_search) {
+            (true, _) => "the figures count",
+            (false, true) => "a search DID NOT FIND the member's ceiling",
+            (false, false) => "some runs DO NOT COUNT",
+        };
+        Page::new(method).table(cost).detail(details).notes([verdict])
     }
 
-    /// Whether all usage reached all peers, so that the run counts.
+    /// Whether every case counts, and every search has ended at a bound of the member.
     fn holds(&self) -> bool {
-        self.cells.iter().all(|cell| cell.faults == SyncAnomalies::default())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    const MS: u64 = clock::NS_PER_MS;
-
-    #[test]
-    fn a_sync_round_is_timed_from_the_check_and_from_its_due_time() {
-        let spent = MarkerTimes { at_ns: 100 * MS, round_ns: 150 * MS };
-        let mut delivery = Delivery::new();
-        delivery.record(MarkerKind::SyncRound, spent, 153 * MS);
-        delivery.record(MarkerKind::Early, spent, 101 * MS);
-        let summaries = delivery.summaries();
-        let p50_ms = summaries.each_ref().map(|summary| summary.p50_ms.round());
-        assert_eq!(p50_ms.map(|ms| format!("{ms}")), ["1", "3", "53"]);
-        assert!(summaries.iter().all(|summary| summary.deliveries == 1));
-    }
-
-    #[test]
-    fn cost_per_delta_excludes_the_baseline() {
-        let idle = SyncCost {
-            spends_per_s: 0.0,
-            batches_per_s: 0.0,
-            deltas_per_s: 0.0,
-            bytes_per_s_and_peer: 0.0,
-            sender_cpu_percent: 1.0,
-            peer_cpu_percent: 2.0,
-        };
-        let cost = SyncCost {
-            deltas_per_s: 50_000.0,
-            sender_cpu_percent: 3.0,
-            peer_cpu_percent: 2.5,
-            ..idle
-        };
-        let delivery = Delivery::new().summaries();
-        let cell = SyncCase { peers: 4, cost, idle, delivery, faults: SyncAnomalies::default() };
-        assert_eq!(cell.ns_per_delta().map(|ns| ns.round().to_string()), ["100", "100"]);
-    }
-
-    #[test]
-    fn a_marker_that_arrives_before_its_round_does_not_time_that_round() {
-        let mut delivery = Delivery::new();
-        delivery.record(
-            MarkerKind::SyncRound,
-            MarkerTimes { at_ns: 100 * MS, round_ns: 300 * MS },
-            101 * MS,
-        );
-        let [_, from_round, with_wait] = delivery.summaries();
-        assert_eq!((from_round.deliveries, with_wait.deliveries), (0, 1));
+        let has_ceiling = |case: &SizingCase| case.ceiling.is_some_and(|it| it.fault.is_overload());
+        self.cells.iter().all(|it| it.fault().is_none() && (!self.is_search || has_ceiling(it)))
     }
 }

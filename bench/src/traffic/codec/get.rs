@@ -44,13 +44,12 @@ impl PageCodec {
     }
 
     /// Like [`PageCodec::new`], for the request that a gateway sends to `/v1/auth`.
-    pub(crate) fn auth(is_checked: bool, token: Option<&str>) -> Self {
-        let credential = token.map(|it| format!("Rlnode-Token: {it}\r\n")).unwrap_or_default();
+    pub(crate) fn auth() -> Self {
         let text = format!(
             "GET /v1/auth HTTP/1.1\r\nHost: rlnode\r\nX-RateLimit-Endpoint: {ENDPOINT}\r\n\
-             {credential}X-RateLimit-Key: "
+             X-RateLimit-Key: "
         );
-        Self { before_key: text.into_bytes(), is_checked }
+        Self { before_key: text.into_bytes(), is_checked: true }
     }
 
     pub(super) fn encode(&self, out: &mut Vec<u8>, keys: &mut Keys, checks: usize) {

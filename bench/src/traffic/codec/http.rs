@@ -18,7 +18,7 @@ const BATCH_CLOSE: &str = "]}";
 /// The field of a decision that is counted.
 const ALLOWED: &str = r#""allowed":"#;
 
-pub(super) fn encode(out: &mut Vec<u8>, keys: &mut Keys, checks: usize, token: Option<&str>) {
+pub(super) fn encode(out: &mut Vec<u8>, keys: &mut Keys, checks: usize) {
     let open = format!(r#"{{"endpoint":"{ENDPOINT}","key":""#);
     let is_batch = checks > 1;
     let start = out.len();
@@ -42,11 +42,10 @@ pub(super) fn encode(out: &mut Vec<u8>, keys: &mut Keys, checks: usize, token: O
         out.extend_from_slice(BATCH_CLOSE.as_bytes());
     }
     let body_bytes = out.len() - start;
-    let credential = token.map(|it| format!("Authorization: Bearer {it}\r\n")).unwrap_or_default();
     let head = write!(
         out,
         "POST /v1/check HTTP/1.1\r\nHost: rlnode\r\nContent-Type: application/json\r\n\
-         {credential}Content-Length: {body_bytes}\r\n\r\n"
+         Content-Length: {body_bytes}\r\n\r\n"
     );
     debug_assert!(head.is_ok(), "writing to a vector cannot fail");
     // The head needs the length of the body, so it is written last and moved to the front.
@@ -141,13 +140,13 @@ mod tests {
     #[test]
     fn one_check_is_an_object_and_many_are_a_list() {
         let mut out = Vec::new();
-        encode(&mut out, &mut Keys::sequence(0, 10), 1, None);
+        encode(&mut out, &mut Keys::sequence(0, 10), 1);
         let body = body_of(&out);
         assert_eq!(body["key"], "key:0000000000000000");
         assert_eq!(body["endpoint"], ENDPOINT);
 
         out.clear();
-        encode(&mut out, &mut Keys::sequence(0, 10), 3, None);
+        encode(&mut out, &mut Keys::sequence(0, 10), 3);
         let body = body_of(&out);
         assert_eq!(body["checks"].as_array().map(Vec::len), Some(3));
         assert_eq!(body["checks"][2]["key"], "key:0000000000000002");

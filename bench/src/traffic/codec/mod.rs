@@ -3,11 +3,9 @@
 
 mod frame;
 mod get;
-pub(crate) mod grpc;
 mod http;
 mod redis;
 pub(crate) mod resp;
-mod throttle;
 
 use std::fmt;
 
@@ -32,20 +30,13 @@ pub(crate) enum Codec {
     /// A request frame that comes back unchanged. Its checks count as allowed.
     Echo,
     /// `POST /v1/check` of rlnode.
-    Http {
-        /// The bearer token of each request.
-        token: Option<&'static str>,
-    },
+    Http,
     /// One pipelined `GET` per check, sent to a gateway or to `/v1/auth`.
     Get(PageCodec),
     /// A token bucket in Redis, one `EVALSHA` for each check, pipelined.
     Redis(BucketScript),
     /// Another command of the Redis protocol for each check, pipelined.
     Command(RedisCommand),
-    /// `CL.THROTTLE` of rlnode, one for each check, pipelined.
-    Throttle,
-    /// `ShouldRateLimit` of rlnode, one check in a call.
-    Grpc,
 }
 
 /// The outcomes of the checks in one reply.
@@ -77,8 +68,6 @@ pub(crate) enum CodecError {
     Http(&'static str),
     /// An invalid Redis reply, with the reason.
     Resp(&'static str),
-    /// An invalid gRPC response, with the reason.
-    Grpc(&'static str),
 }
 
 impl fmt::Display for CodecError {
@@ -87,7 +76,6 @@ impl fmt::Display for CodecError {
             Self::Frame(error) => write!(f, "invalid reply frame: {error}"),
             Self::Http(what) => write!(f, "invalid HTTP response: {what}"),
             Self::Resp(what) => write!(f, "invalid Redis reply: {what}"),
-            Self::Grpc(what) => write!(f, "invalid gRPC response: {what}"),
         }
     }
 }
@@ -106,12 +94,10 @@ impl Codec {
             Self::Frame { is_padded } => frame::encode(out, id, keys, checks, *is_padded, None),
             Self::PatientFrame => frame::encode(out, id, keys, checks, false, Some(1_000_000)),
             Self::Echo => frame::encode(out, id, keys, checks, false, None),
-            Self::Http { token } => http::encode(out, keys, checks, *token),
+            Self::Http => http::encode(out, keys, checks),
             Self::Get(page) => page.encode(out, keys, checks),
             Self::Redis(bucket) => bucket.encode(out, keys, checks, now_ms),
             Self::Command(command) => command.encode(out, keys, checks, now_ms),
-            Self::Throttle => throttle::encode(out, keys, checks),
-            Self::Grpc => grpc::encode(out, id, keys),
         }
     }
 
@@ -130,16 +116,11 @@ impl Codec {
                 frame::read(bytes, checks).map_err(CodecError::Frame)
             }
             Self::Echo => frame::read_echo(bytes, checks).map_err(CodecError::Frame),
-            Self::Http { .. } => http::read(bytes, checks).map_err(CodecError::Http),
+            Self::Http => http::read(bytes, checks).map_err(CodecError::Http),
             Self::Get(page) => page.read(bytes, checks).map_err(CodecError::Http),
-            Self::Command(RedisCommand::Incr) => {
-                redis::read_incr(bytes, checks).map_err(CodecError::Resp)
-            }
             Self::Redis(_) | Self::Command(_) => {
                 redis::read(bytes, checks).map_err(CodecError::Resp)
             }
-            Self::Throttle => throttle::read(bytes, checks).map_err(CodecError::Resp),
-            Self::Grpc => grpc::read(bytes).map_err(CodecError::Grpc),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Checks in the Redis protocol, one command for each: a script, `RL.CHECK` or `INCR`.
+//! Checks in the Redis protocol, one command for each: a script or `RL.CHECK`.
 
 use std::io::Write;
 
@@ -70,8 +70,6 @@ impl BucketScript {
 pub(crate) enum RedisCommand {
     /// `RL.CHECK` of rlnode.
     Check,
-    /// `INCR` of the key, which limits nothing.
-    Incr,
     /// The script with three limits, by its digest.
     ThreeLimits(String),
 }
@@ -87,7 +85,6 @@ impl RedisCommand {
                 (Self::Check, Some(ip)) => {
                     write(&[b"RL.CHECK", &key, endpoint, b"ATTR", b"ip", ip]);
                 }
-                (Self::Incr, _) => write(&[b"INCR", &key]),
                 (Self::ThreeLimits(digest), ip) => {
                     let ip = ip.expect("the callers of three limits have addresses");
                     // An application would put the number of the current month here.
@@ -102,34 +99,17 @@ impl RedisCommand {
 
 /// Reads the verdicts of a script or of `RL.CHECK`.
 pub(super) fn read(bytes: &[u8], checks: usize) -> Result<Option<ReplyCounts>, &'static str> {
-    count(bytes, checks, |reply| match reply {
-        Reply::List { first: Some(1), .. } => Some(true),
-        Reply::List { first: Some(0), .. } => Some(false),
-        _ => None,
-    })
-}
-
-/// Reads the replies to `INCR`. Each number counts as an allowed check.
-pub(super) fn read_incr(bytes: &[u8], checks: usize) -> Result<Option<ReplyCounts>, &'static str> {
-    count(bytes, checks, |reply| matches!(reply, Reply::Integer(_)).then_some(true))
-}
-
-fn count(
-    bytes: &[u8],
-    checks: usize,
-    is_allowed: impl Fn(&Reply<'_>) -> Option<bool>,
-) -> Result<Option<ReplyCounts>, &'static str> {
     let mut answered = ReplyCounts::default();
     for _ in 0..checks {
         let Some((reply, taken)) = resp::read_reply(&bytes[answered.bytes..])? else {
             return Ok(None);
         };
         answered.bytes += taken;
-        match is_allowed(&reply) {
-            Some(true) => answered.allowed += 1,
-            Some(false) => answered.denied += 1,
-            None if matches!(reply, Reply::Error(_)) => answered.failed += 1,
-            None => return Err("it is not a result of the command"),
+        match reply {
+            Reply::List { first: Some(1), .. } => answered.allowed += 1,
+            Reply::List { first: Some(0), .. } => answered.denied += 1,
+            Reply::Error(_) => answered.failed += 1,
+            _ => return Err("it is not a result of the command"),
         }
     }
     Ok(Some(answered))
@@ -193,12 +173,5 @@ mod tests {
         assert!(read(b"+OK\r\n", 1).is_err());
         assert!(read(b"*1\r\n:2\r\n", 1).is_err());
         assert!(read(b":1\r\n", 1).is_err());
-    }
-
-    #[test]
-    fn incr_replies_with_numbers() {
-        let answered = read_incr(b":7\r\n-ERR x\r\n", 2).unwrap().unwrap();
-        assert_eq!((answered.allowed, answered.denied, answered.failed), (1, 0, 1));
-        assert!(read_incr(b"*1\r\n:1\r\n", 1).is_err());
     }
 }

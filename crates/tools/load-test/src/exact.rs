@@ -1,6 +1,6 @@
 //! Compares the answers for one bucket with an exact limiter. It does no I/O.
 //!
-//! `rlnode bench` and `rlbench fleet` both judge with it. A client knows only that a decision fell
+//! `rlnode bench` judges with it. A client knows only that a decision fell
 //! between sending and receipt, so an overshoot counts only if it holds for all such times. Whether
 //! a caller is honest depends only on what it sent and when. The models share no arithmetic with
 //! the limiter.
@@ -120,7 +120,7 @@ impl<'q> ExactQuota<'q> {
     /// The worst timing for a check decides it as early as possible, and all others that were sent
     /// by then as late as possible. So the bucket pays for a check at its receipt, and must always
     /// cover the checks that are under way.
-    pub fn first_possible_denial_ns(&self, asked: &[DecisionInterval]) -> Option<u64> {
+    fn first_possible_denial_ns(&self, asked: &[DecisionInterval]) -> Option<u64> {
         let mut ends = asked.to_vec();
         ends.sort_unstable_by_key(|it| it.to_ns);
         let mut ends = ends.into_iter().peekable();

@@ -36,7 +36,6 @@ pub struct Process {
     pid: Pid,
     pidfd: OwnedFd,
     log: PathBuf,
-    started_ns: u64,
 }
 
 impl Process {
@@ -63,11 +62,10 @@ impl Process {
             .stdin(Stdio::null())
             .stdout(output.try_clone().map_err(fail)?)
             .stderr(output);
-        let started_ns = clock::now_ns();
         let child = spawn_on(command, cpus)?.map_err(fail)?;
         let pid = Pid::from_child(&child);
         let pidfd = pidfd_open(pid, PidfdFlags::empty()).map_err(|error| fail(error.into()))?;
-        Ok(Self { name: name.to_owned(), child, pid, pidfd, log, started_ns })
+        Ok(Self { name: name.to_owned(), child, pid, pidfd, log })
     }
 
     /// Its process id.
@@ -95,20 +93,10 @@ impl Process {
     ///
     /// # Errors
     /// Fails if the process exits or is not ready in time. The error includes the end of its log.
-    pub fn wait_until(&self, is_ready: impl FnMut() -> bool) -> Result<(), BenchError> {
-        self.time_until(POLL_INTERVAL, is_ready).map(drop)
-    }
-
-    /// Like [`Process::wait_until`], but polls every `interval`. Returns the nanoseconds since the
-    /// start of the process.
-    pub fn time_until(
-        &self,
-        interval: Duration,
-        mut is_ready: impl FnMut() -> bool,
-    ) -> Result<u64, BenchError> {
+    pub fn wait_until(&self, mut is_ready: impl FnMut() -> bool) -> Result<(), BenchError> {
         let deadline_ns = clock::now_ns() + READY_TIMEOUT.as_secs() * clock::NS_PER_S;
         while !is_ready() {
-            if self.has_ended_within(interval) {
+            if self.has_ended_within(POLL_INTERVAL) {
                 return Err(self.failed("ended before it was ready"));
             }
             if clock::now_ns() > deadline_ns {
@@ -116,7 +104,7 @@ impl Process {
                 return Err(self.failed(&format!("is not ready after {seconds} s")));
             }
         }
-        Ok(clock::now_ns() - self.started_ns)
+        Ok(())
     }
 
     /// Builds an error about the process that includes the end of its log.
@@ -124,11 +112,6 @@ impl Process {
         let log = fs::read_to_string(&self.log).unwrap_or_default();
         let lines = last_lines(&log, LOG_LINES_SHOWN);
         BenchError::new(format!("{} {what}\n{}", self.name, lines.trim_end()))
-    }
-
-    /// Whether the process's output contains `text`.
-    pub fn has_logged(&self, text: &str) -> bool {
-        fs::read_to_string(&self.log).is_ok_and(|log| log.contains(text))
     }
 
     /// Kills the process with SIGKILL, to simulate a crash.

@@ -62,7 +62,7 @@ use crate::node::access::TokenDigest;
 use crate::node::labels::ListenerKind;
 
 /// The maximum number of connections per listening socket. Ten thousand idle connections must not
-/// lock out active clients. Each idle connection costs a few KiB (see `rlbench abuse`).
+/// lock out active clients. Each idle connection costs a few KiB.
 pub const CONNECTIONS_MAX: usize = 16_384;
 
 /// What a listener gets besides its socket.

@@ -10,7 +10,6 @@ use rustix::net::{RecvFlags, SendFlags, recv, send};
 
 use super::Load;
 use super::socket::ServerAddress;
-use super::tls::TlsSession;
 use crate::clock;
 use crate::convert::to_ns;
 use crate::error::BenchError;
@@ -71,7 +70,6 @@ impl Pending {
 #[derive(Debug)]
 pub(super) struct Connection {
     socket: OwnedFd,
-    tls: Option<Box<TlsSession>>,
     address: ServerAddress,
     tolerates_outages: bool,
     next_id: u64,
@@ -84,17 +82,8 @@ pub(super) struct Connection {
 
 impl Connection {
     pub(super) fn open(address: &ServerAddress, outages: Outages) -> Result<Self, BenchError> {
-        let socket = address.connect(REPLY_TIMEOUT)?;
-        let failed = |error| BenchError::because(format!("no handshake with `{address}`"), error);
-        let tls = match address {
-            ServerAddress::Tls(_, authority) => {
-                Some(Box::new(TlsSession::open(&socket, authority).map_err(failed)?))
-            }
-            _ => None,
-        };
         Ok(Self {
-            socket,
-            tls,
+            socket: address.connect(REPLY_TIMEOUT)?,
             address: address.clone(),
             tolerates_outages: outages == Outages::Tolerate && address.loses_messages(),
             next_id: 1,
@@ -131,7 +120,7 @@ impl Connection {
         debug_assert!(self.has_room(usize::MAX), "the load asks for room first");
         let id = self.next_id;
         self.next_id += 1;
-        write(id, self.tls.as_mut().map_or(&mut self.outbox, |tls| &mut tls.requests))?;
+        write(id, &mut self.outbox)?;
         let sent_ns = clock::now_ns();
         self.pending.requests.push_back(SentRequest { id, tag, sent_ns });
         if self.address.keeps_messages() {
@@ -142,9 +131,6 @@ impl Connection {
 
     /// Sends as much output as the socket accepts.
     pub(super) fn flush(&mut self) -> Result<(), BenchError> {
-        if let Some(tls) = &mut self.tls {
-            tls.encrypt(&mut self.outbox).map_err(|error| self.failed("cannot encrypt", error))?;
-        }
         while !self.outbox.is_empty() {
             match send(&self.socket, &self.outbox, SendFlags::DONTWAIT | SendFlags::NOSIGNAL) {
                 Ok(sent) => drop(self.outbox.drain(..sent)),
@@ -175,21 +161,17 @@ impl Connection {
 
     /// Receives once, and returns whether there was input.
     fn receive(&mut self, flags: RecvFlags, load: &mut impl Load) -> Result<bool, BenchError> {
-        let room = &mut self.inbox[self.inbox_len..];
-        let buffer = self.tls.as_mut().map_or(&mut *room, |tls| &mut tls.records);
-        let length = match recv(&self.socket, buffer, flags) {
+        let length = match recv(&self.socket, &mut self.inbox[self.inbox_len..], flags) {
             Ok((0, _)) if !self.tolerates_outages => {
                 return Err(self.failed("connection failed", "the server closed the connection"));
             }
-            Ok((received, _)) => {
-                self.tls.as_mut().map_or(Ok(received), |tls| tls.decrypt(received, room))
-            }
+            Ok((received, _)) => received,
             // No data is ready, or a blocking receive has timed out.
             Err(Errno::AGAIN | Errno::INTR) => return Ok(false),
             Err(Errno::CONNREFUSED) if self.tolerates_outages => return Ok(false),
             Err(error) => return Err(self.failed("cannot receive", error)),
         };
-        self.inbox_len += length.map_err(|error| self.failed("cannot decrypt", error))?;
+        self.inbox_len += length;
         match self.take_replies(load) {
             _ if self.tolerates_outages => self.inbox_len = 0,
             taken => taken.map_err(|error| self.failed("connection failed", error))?,

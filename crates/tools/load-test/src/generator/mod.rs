@@ -6,7 +6,6 @@
 
 mod connection;
 mod socket;
-mod tls;
 mod waiter;
 
 use self::connection::Connection;

@@ -3,7 +3,7 @@
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, UdpSocket};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 use std::{fmt, io};
 
@@ -21,8 +21,6 @@ pub enum ServerAddress {
     Udp(SocketAddr),
     /// A TCP port.
     Tcp(SocketAddr),
-    /// A TCP port with TLS, and the file of the authority that has signed its certificate.
-    Tls(SocketAddr, PathBuf),
     /// A unix stream socket.
     Unix(PathBuf),
     /// A unix seqpacket socket.
@@ -30,12 +28,7 @@ pub enum ServerAddress {
 }
 
 impl ServerAddress {
-    /// A TCP port, with TLS if there is an `authority`.
-    pub fn over_tcp(address: SocketAddr, authority: Option<&Path>) -> Self {
-        authority.map_or(Self::Tcp(address), |file| Self::Tls(address, file.into()))
-    }
-
-    /// Connects a socket with the receive timeout `timeout`. It does not begin TLS.
+    /// Connects a socket with the receive timeout `timeout`.
     ///
     /// # Errors
     /// Fails if the connection cannot be established.
@@ -59,7 +52,7 @@ impl ServerAddress {
                 sockopt::set_socket_recv_buffer_size(&socket, UDP_RECEIVE_BYTES)?;
                 Ok(socket.into())
             }
-            Self::Tcp(to) | Self::Tls(to, _) => {
+            Self::Tcp(to) => {
                 let stream = TcpStream::connect(to)?;
                 stream.set_nodelay(true)?;
                 Ok(stream.into())
@@ -99,7 +92,6 @@ impl fmt::Display for ServerAddress {
         match self {
             Self::Udp(address) => write!(f, "udp://{address}"),
             Self::Tcp(address) => write!(f, "tcp://{address}"),
-            Self::Tls(address, _) => write!(f, "tls://{address}"),
             Self::Unix(path) => write!(f, "unix://{}", path.display()),
             Self::Seqpacket(path) => write!(f, "seqpacket://{}", path.display()),
         }

@@ -110,11 +110,6 @@ impl LocalCluster {
         &self.nodes
     }
 
-    /// The node at `index`, to end it or to start it again.
-    pub fn node_mut(&mut self, index: usize) -> &mut LocalNode {
-        &mut self.nodes[index]
-    }
-
     /// Begins or ends a fault.
     ///
     /// # Errors
@@ -192,13 +187,6 @@ impl LocalCluster {
         let running = self.nodes.iter_mut().filter(|node| !node.is_killed());
         Process::stop_all(running.map(|node| &mut node.process).collect())
     }
-}
-
-/// The `relay` of a cluster whose nodes are `round_trip` apart.
-pub fn delaying_relay(round_trip: Duration) -> Option<(u64, LinkProfile)> {
-    // A fixed delay draws no random numbers, so any seed will do.
-    (!round_trip.is_zero())
-        .then(|| (0, LinkProfile { delay: round_trip / 2, ..LinkProfile::default() }))
 }
 
 /// Starts a relay in front of the nodes at `peers`, with the profile `link` in every direction.

@@ -21,12 +21,8 @@ pub struct NodeListeners {
     pub envoy: SocketAddr,
     /// The Redis protocol, likewise.
     pub redis: SocketAddr,
-    /// Frames over TCP, likewise.
-    pub tcp: SocketAddr,
     /// HAProxy's SPOE, likewise.
     pub spoe: SocketAddr,
-    /// HTTP over TLS, likewise.
-    pub https: SocketAddr,
     /// The stream socket. The other unix sockets differ in their extension.
     pub unix: PathBuf,
 }
@@ -34,7 +30,7 @@ pub struct NodeListeners {
 impl NodeListeners {
     /// Picks free ports, and unix sockets named `name` in `folder`.
     pub(super) fn free(folder: &Path, name: &str) -> Result<Self, BenchError> {
-        let [http, envoy, redis, tcp, spoe, https] = *ports(6, free_tcp_port)? else {
+        let [http, envoy, redis, spoe] = *ports(4, free_tcp_port)? else {
             unreachable!("`ports` returns the requested number of ports");
         };
         Ok(Self {
@@ -42,9 +38,7 @@ impl NodeListeners {
             http: SocketAddr::from(([127, 0, 0, 1], http)),
             envoy: SocketAddr::from(([127, 0, 0, 1], envoy)),
             redis: SocketAddr::from(([127, 0, 0, 1], redis)),
-            tcp: SocketAddr::from(([127, 0, 0, 1], tcp)),
             spoe: SocketAddr::from(([127, 0, 0, 1], spoe)),
-            https: SocketAddr::from(([127, 0, 0, 1], https)),
             unix: folder.join(format!("{name}.sock")),
         })
     }

@@ -8,7 +8,7 @@ mod listeners;
 mod node;
 mod status;
 
-pub use self::cluster::{LocalCluster, LocalClusterConfig, delaying_relay, exact_table};
+pub use self::cluster::{LocalCluster, LocalClusterConfig, exact_table};
 pub use self::faults::{
     FaultAction, FaultStep, InjectedFaults, LinkProfile, NodeOutage, node_name, parse_outage,
     parse_percent, throttle_steps,
@@ -16,5 +16,5 @@ pub use self::faults::{
 pub(crate) use self::faults::{SLOW_STOP_NS, THROTTLE_STOP_NS};
 pub use self::http::http_get;
 pub use self::listeners::NodeListeners;
-pub use self::node::{CALLER_TOKEN, LocalNode, NodeSpec, OptionalListener, PROGRAM, program};
+pub use self::node::{LocalNode, NodeSpec, OptionalListener, PROGRAM, program};
 pub use self::status::{ClusterExcerpt, MetricsText, StatusExcerpt};

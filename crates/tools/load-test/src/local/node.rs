@@ -1,17 +1,13 @@
 //! Starts, disturbs and stops a node process. Every benchmark starts its nodes here.
 
-use std::fs::{self, Permissions};
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
-use member::tls::TlsFiles;
 use rustix::process::Pid;
 use serde::de::DeserializeOwned;
 
-use super::certificates::issue_for_listeners;
 use super::listeners::NodeListeners;
 use super::status::{ClusterExcerpt, MetricsText, StatusExcerpt};
 use crate::error::BenchError;
@@ -20,8 +16,6 @@ use crate::process::{Folder, Process};
 
 /// The daemon's file name.
 pub const PROGRAM: &str = "rlnode";
-/// The token of a load over TLS. It is as long as one from `openssl rand -hex 16`.
-pub const CALLER_TOKEN: &str = "the-token-of-rlbench-on-loopback";
 
 /// A listener that is off by default. Enabling one adds the per-request limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,13 +24,8 @@ pub enum OptionalListener {
     Envoy,
     /// The Redis protocol.
     Redis,
-    /// Frames over TCP.
-    Tcp,
     /// HAProxy's SPOE.
     Spoe,
-    /// HTTP over TLS. The other optional listeners then serve TLS too, and checks over TCP need
-    /// [`CALLER_TOKEN`].
-    Tls,
 }
 
 /// Makes the command for a program.
@@ -64,8 +53,6 @@ pub struct LocalNode {
     pub process: Process,
     /// Its addresses.
     pub listeners: NodeListeners,
-    /// The file of the authority that its clients trust, if it serves TLS.
-    pub authority: Option<PathBuf>,
     name: String,
     program: PathBuf,
     launch: Launch,
@@ -93,16 +80,10 @@ impl LocalNode {
         spec: &NodeSpec<'_>,
         launch: Launch,
     ) -> Result<Self, BenchError> {
-        let (mut text, mut authority) = (file_text(spec, &listeners), None);
-        if spec.optional.contains(&OptionalListener::Tls) {
-            let files = issue_for_listeners(&folder, &name)?;
-            text += &access_text(&files, &write_token(&folder, &name)?);
-            authority = Some(files.ca);
-        }
-        folder.write(&format!("{name}.toml"), &text)?;
+        folder.write(&format!("{name}.toml"), &file_text(spec, &listeners))?;
         let program = program(spec.program)?;
         let process = start(launch(&program), &folder, &name, spec.cpus)?;
-        Ok(Self { process, listeners, authority, name, program, launch, is_killed: false, folder })
+        Ok(Self { process, listeners, name, program, launch, is_killed: false, folder })
     }
 
     /// Kills the node, as a crash would.
@@ -161,15 +142,6 @@ impl LocalNode {
         cluster.ok_or_else(|| BenchError::new("a node reports no cluster"))
     }
 
-    /// Counts the connections accepted since the start at the listener with this metric label. For
-    /// HTTP, that includes this request's own.
-    ///
-    /// # Errors
-    /// Fails if the node does not answer.
-    pub fn accepted(&self, listener: &str) -> Result<u64, BenchError> {
-        self.metrics()?.value(&format!("rlnode_connections_accepted_total{{door=\"{listener}\"}}"))
-    }
-
     /// Reads the node's metrics.
     ///
     /// # Errors
@@ -220,45 +192,22 @@ fn start(
 }
 
 fn file_text(spec: &NodeSpec<'_>, listeners: &NodeListeners) -> String {
-    let NodeListeners { udp, http, envoy, redis, tcp, spoe, https, unix } = listeners;
-    // The status stays on plain HTTP.
-    let (scheme, http) = if spec.optional.contains(&OptionalListener::Tls) {
-        ("tls://", format!("['{http}', 'tls://{https}']"))
-    } else {
-        ("", format!("'{http}'"))
-    };
+    let NodeListeners { udp, http, envoy, redis, spoe, unix } = listeners;
     let line = |listener: &OptionalListener| match listener {
-        OptionalListener::Envoy => format!("envoy = '{scheme}{envoy}'\n"),
-        OptionalListener::Redis => format!("redis = '{scheme}{redis}'\n"),
-        OptionalListener::Tcp => format!("tcp = '{scheme}{tcp}'\n"),
-        OptionalListener::Spoe => format!("spoe = '{scheme}{spoe}'\n"),
-        OptionalListener::Tls => String::new(),
+        OptionalListener::Envoy => format!("envoy = '{envoy}'\n"),
+        OptionalListener::Redis => format!("redis = '{redis}'\n"),
+        OptionalListener::Spoe => format!("spoe = '{spoe}'\n"),
     };
     // Unless it measures the storage, a run must not depend on the disk, or on a node's earlier life.
     let storage = if spec.tables.contains("\n[storage]\n") { "" } else { "storage = false\n" };
     // Single quotes make TOML literal strings. The generated paths contain no quote.
     format!(
-        "{storage}{}\n[listen]\nudp = '{udp}'\nhttp = {http}\nunix = '{}'\n{}\n[memory]\nmax = '{}MiB'\n",
+        "{storage}{}\n[listen]\nudp = '{udp}'\nhttp = '{http}'\nunix = '{}'\n{}\n[memory]\nmax = '{}MiB'\n",
         spec.tables,
         unix.display(),
         spec.optional.iter().map(line).collect::<String>(),
         spec.memory_mib,
     )
-}
-
-fn access_text(files: &TlsFiles, token: &Path) -> String {
-    let (cert, key, token) = (files.cert.display(), files.key.display(), token.display());
-    format!(
-        "[tls]\ncert = '{cert}'\nkey = '{key}'\n[access]\nanonymous = ['read']\nopen_udp = true\n\
-         [[caller]]\nname = 'bench'\ntoken_file = '{token}'\n"
-    )
-}
-
-fn write_token(folder: &Folder, name: &str) -> Result<PathBuf, BenchError> {
-    let file = folder.write(&format!("{name}.token"), CALLER_TOKEN)?;
-    fs::set_permissions(&file, Permissions::from_mode(0o600))
-        .map_err(|error| BenchError::because("cannot protect the token file", error))?;
-    Ok(file)
 }
 
 /// Returns the path of rlnode: `named`, or else the one next to this program.
@@ -283,18 +232,9 @@ mod tests {
 
     #[test]
     fn the_file_names_only_the_listeners_that_are_wanted() {
-        let [udp, http, envoy, redis, tcp, https] =
-            [1, 2, 3, 4, 5, 6].map(|port| ([127, 0, 0, 1], port).into());
-        let listeners = NodeListeners {
-            udp,
-            http,
-            envoy,
-            redis,
-            tcp,
-            spoe: tcp,
-            https,
-            unix: "/x/a.sock".into(),
-        };
+        let [udp, http, envoy, redis, spoe] =
+            [1, 2, 3, 4, 5].map(|port| ([127, 0, 0, 1], port).into());
+        let listeners = NodeListeners { udp, http, envoy, redis, spoe, unix: "/x/a.sock".into() };
         let optional = &[OptionalListener::Redis];
         let spec =
             NodeSpec { program: None, cpus: None, memory_mib: 256, optional, tables: "REST" };

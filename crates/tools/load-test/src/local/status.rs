@@ -33,12 +33,6 @@ pub struct ClusterExcerpt {
     pub reached: usize,
     /// Partitions that the node detected.
     pub splits: u64,
-    /// Deferred checks.
-    #[serde(rename = "held_total")]
-    pub deferred_total: u64,
-    /// Hot buckets.
-    #[serde(rename = "motions")]
-    pub hot_buckets: u64,
     /// Buckets that found no room for their replication state.
     pub rows_full: u64,
 }
@@ -55,15 +49,6 @@ impl MetricsText {
     pub fn value(&self, series: &str) -> Result<u64, BenchError> {
         sample(&self.0, series)
             .ok_or_else(|| BenchError::new(format!("the node's metrics have no `{series}`")))
-    }
-
-    /// The sum of the series of the metric `name` that have `label`, such as `door="udp"`.
-    pub fn sum(&self, name: &str, label: &str) -> u64 {
-        let series = self.0.lines().filter(|line| {
-            line.strip_prefix(name).is_some_and(|rest| rest.starts_with('{'))
-                && line.contains(label)
-        });
-        series.filter_map(|line| line.rsplit(' ').next()?.parse::<u64>().ok()).sum()
     }
 }
 

@@ -9,24 +9,25 @@ use bench::error::BenchError;
 use bench::local::NodeListeners;
 use bench::pin::CpuList;
 use bench::process::{Folder, Process, free_tcp_port};
+use clap::ValueEnum;
 use serde::Serialize;
 
+use super::AddedOptions;
 use super::backends::Backends;
-use crate::command::added::AddedOptions;
-use crate::command::added::envoy::{self, EnvoyFilter};
-use crate::command::added::gateway::{GatewayKind, GatewayProcess, PAGE_BODY};
-use crate::command::added::recipe::{block, front_server, replaced};
-use crate::server::nginx;
+use super::envoy::{self, EnvoyFilter};
+use super::gateway::{GatewayKind, GatewayProcess, PAGE_BODY};
+use super::nginx;
+use super::recipe::{block, front_server, replaced};
 
-const LUA_CODEC: &str = include_str!("../../../../../contrib/lua/rlnode.lua");
-const LUA_CLIENT: &str = include_str!("../../../../../contrib/lua/rlnode_nginx.lua");
-const LUA_FORWARDER: &str = include_str!("../../../../../contrib/lua/rlnode_forward.lua");
-const LUA_CONF: &str = include_str!("../../../../../contrib/nginx/lua-http.conf");
-const HAPROXY_PAGE: &str = include_str!("../../../../../docs/connect/recipes/haproxy.md");
-const HAPROXY_BACKEND: &str = include_str!("../../../../../contrib/haproxy/backend.cfg");
-const HAPROXY_SPOE: &str = include_str!("../../../../../contrib/haproxy/forward.conf");
-const CADDY_PAGE: &str = include_str!("../../../../../docs/connect/recipes/caddy.md");
-const CADDY_HEADERS: &str = include_str!("../../../../../contrib/caddy/headers.caddyfile");
+const LUA_CODEC: &str = include_str!("../../../../contrib/lua/rlnode.lua");
+const LUA_CLIENT: &str = include_str!("../../../../contrib/lua/rlnode_nginx.lua");
+const LUA_FORWARDER: &str = include_str!("../../../../contrib/lua/rlnode_forward.lua");
+const LUA_CONF: &str = include_str!("../../../../contrib/nginx/lua-http.conf");
+const HAPROXY_PAGE: &str = include_str!("../../../../docs/connect/recipes/haproxy.md");
+const HAPROXY_BACKEND: &str = include_str!("../../../../contrib/haproxy/backend.cfg");
+const HAPROXY_SPOE: &str = include_str!("../../../../contrib/haproxy/forward.conf");
+const CADDY_PAGE: &str = include_str!("../../../../docs/connect/recipes/caddy.md");
+const CADDY_HEADERS: &str = include_str!("../../../../contrib/caddy/headers.caddyfile");
 
 /// Like the recipes, it writes no line to the error log for a denial.
 const LIMIT_REQ: &str = "
@@ -42,9 +43,9 @@ const STICK_TABLE: &str = "
 ";
 
 /// A gateway with one of its limiters.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
-pub(super) enum Site {
+pub(crate) enum Site {
     Nginx,
     NginxLimitReq,
     NginxModule,
@@ -66,27 +67,11 @@ pub(super) enum Site {
 }
 
 impl Site {
-    pub(super) const ALL: [Self; 16] = [
-        Self::Nginx,
-        Self::NginxLimitReq,
-        Self::NginxModule,
-        Self::NginxPolicy,
-        Self::NginxLua,
-        Self::NginxAuthRequest,
-        Self::NginxRedis,
-        Self::Haproxy,
-        Self::HaproxyStickTable,
-        Self::HaproxySpoe,
-        Self::Caddy,
-        Self::CaddyRecipe,
-        Self::Envoy,
-        Self::EnvoyDescriptors,
-        Self::EnvoyProcessor,
-        Self::EnvoyProcessorBare,
-    ];
-
     /// Envoy is no system package, and so has a run of its own.
     pub(super) fn is_chosen(self, options: &AddedOptions) -> bool {
+        if !options.site.is_empty() {
+            return options.site.contains(&self);
+        }
         (self.unlimited() == Self::Envoy) == (options.front == GatewayKind::Envoy)
     }
 

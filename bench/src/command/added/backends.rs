@@ -6,13 +6,17 @@ use bench::error::BenchError;
 use bench::generator::ServerAddress;
 use bench::local::{LocalCluster, LocalClusterConfig, LocalNode, OptionalListener};
 
+use super::AddedOptions;
+use super::recipe::replaced;
 use super::sites::Site;
-use crate::command::added::recipe::replaced;
-use crate::command::added::{AddedOptions, GATEWAY_NODE, MEMORY_MIB, NODES};
 use crate::procfs;
 use crate::server::{LoadLimit, LoadListener, RedisConfig, Server};
 use crate::traffic::codec::BucketScript;
 
+const NODES: usize = 3;
+/// The index of the node that the gateways ask.
+const GATEWAY_NODE: usize = 0;
+const MEMORY_MIB: u64 = 256;
 const REDIS_CONF: &str = include_str!("redis.conf");
 /// The sites that need a cluster of their own, each with what its file has beside the one limit.
 const OWN_FILES: [(Site, &str); 2] = [
@@ -86,7 +90,7 @@ impl Backends {
         let redis = self.redis.as_ref().expect("its site is chosen");
         let address = redis.target(LoadListener::Redis).map(|it| it.address);
         let Some(ServerAddress::Tcp(address)) = address else {
-            unreachable!("a Redis without TLS has a TCP port");
+            unreachable!("Redis has a TCP port");
         };
         let text = replaced(REDIS_CONF, "PORT", &address.port().to_string())?;
         let text = replaced(&text, "DIGEST", &self.script_digest)?;

@@ -13,20 +13,21 @@ use bench::error::BenchError;
 use bench::generator::ServerAddress;
 use bench::histogram::TimeHistogram;
 use bench::keys::Keys;
+use bench::process::Process;
 use member::DEFAULT_FAILURE_TIMEOUT;
 use rustix::process::getpid;
 
-use super::super::options::SyncOptions;
-use super::super::pause;
-use super::super::sender::SYNC_THREAD;
 use super::host::{HostFiles, KEY_CHECKS_PER_MINUTE, RealHost};
 use super::links::{PEERS_THREAD, PeerLinks};
+use super::options::SyncOptions;
 use super::peers::PeerCounts;
 use super::report::{FleetLoad, MemberFigures, SizingFault, SizingRun};
 use super::script::{BucketTable, RECORDING_NS, Script, usage};
 use crate::procfs::{self, Machine, MachineTime};
 use crate::traffic::{LoadTally, LoadTarget, Shape, SteadyClient, Until};
 
+/// The name of the member's replication thread.
+const SYNC_THREAD: &str = "rlnode-sync";
 /// Deltas carry levels once the membership has been stable for two seconds.
 const SETTLING: Duration = Duration::from_millis(2200);
 /// The weight of the samples follows an average of the load.
@@ -67,9 +68,9 @@ pub(super) fn measure(
     }
     let files = HostFiles::new(program)?;
     let links = PeerLinks::start(to_usize(load.hosts - 1), &files.credentials)?;
-    let cpus = options.sizing.pin.as_ref().map(|pins| &pins.server);
+    let cpus = options.pin.as_ref().map(|pins| &pins.server);
     let host = files.start(&links.addresses, to_usize(load.limits), cpus)?;
-    if let Some(capacity) = options.sizing.capacity {
+    if let Some(capacity) = options.capacity {
         links.lock().peers.ask_for_sampling(capacity);
     }
     let stage = Stage { load, host: &host, links: &links };
@@ -99,7 +100,7 @@ pub(super) fn measure_standalone(
     program: &Path,
     options: &SyncOptions,
 ) -> Result<Option<f64>, BenchError> {
-    let cpus = options.sizing.pin.as_ref().map(|pins| &pins.server);
+    let cpus = options.pin.as_ref().map(|pins| &pins.server);
     let host = HostFiles::new(program)?.start(&[], to_usize(load.limits), cpus)?;
     host.process.wait_until(|| host.status().is_ok())?;
     let observe = || -> Result<f64, BenchError> {
@@ -124,7 +125,7 @@ fn while_checking<T>(
     let shape = Shape {
         connections: 1,
         window: WINDOW,
-        checks: to_usize(options.sizing.batch),
+        checks: to_usize(options.batch),
         checks_per_s: Some(load.checks_per_s),
     };
     // Checks over UDP would count as packets of the replication.
@@ -161,7 +162,7 @@ impl Stage<'_> {
 
     /// Records the member, lets the peers play, and observes the member.
     fn play(&self, options: &SyncOptions) -> Result<Window, BenchError> {
-        let settling = options.sizing.capacity.map_or(SETTLING, |_| WEIGHT_SETTLING);
+        let settling = options.capacity.map_or(SETTLING, |_| WEIGHT_SETTLING);
         let settled_ns = clock::now_ns() + to_ns(settling);
         let table = self.host.buckets(self.load.keys);
         self.pause(Duration::from_nanos(settled_ns.saturating_sub(clock::now_ns())))?;
@@ -355,6 +356,12 @@ impl Window {
             peers_cpu_percent: percent(self.increase(|it| it.peers_cpu_ns)),
         }
     }
+}
+
+/// Waits for `time`. Fails if `process` exits meanwhile.
+fn pause(process: &Process, time: Duration) -> Result<(), BenchError> {
+    let has_ended = process.has_ended_within(time);
+    if has_ended { Err(process.failed("exited during the measurement")) } else { Ok(()) }
 }
 
 #[cfg(test)]
