@@ -48,7 +48,10 @@ pub use crate::model::{
 pub use crate::plan::{PATH_IGNORES, ROUTE_FIELD, endpoint_fills, most_lenient, shared_spelling};
 
 // The keys that the node and the middleware must agree on.
-pub use crate::model::{NO_KEY, SCHEMES, UNIX_PEER_PREFIX, credentials};
+pub use crate::model::{
+    LONE_SCHEME, NO_KEY, SCHEMES, UNIX_PEER_PREFIX, bare_key, bare_pattern, credentials,
+    lone_schemes,
+};
 
 // Replicating and storing usage.
 pub use crate::bucket::{

@@ -107,7 +107,7 @@ fn limits() -> String {
     format!(
         "{routes}[[limit]]\n{by_address}\n[[limit]]\n{hidden}\n\
          [[limit]]\nname = 'all'\nrate = '1000/1000d'\n\
-         [ban]\nkeys = ['banned', 'Bearer old']\n"
+         [ban]\nkeys = ['banned', 'old']\n"
     )
 }
 

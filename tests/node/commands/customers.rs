@@ -353,3 +353,35 @@ fn only_a_start_skips_bad_rows_and_reports_them_until_they_are_mended() {
     assert_eq!(node.try_restart().code, Some(1));
     assert_eq!(left(&node, "secret-bob"), 100);
 }
+
+#[test]
+fn only_a_start_accepts_a_scheme_in_a_table_or_list_and_applies_it_to_the_bare_key() {
+    let leaked = "[[limit]]\nname = 'leaked'\nmatch.key = { file = 'leaked.txt' }\ndeny = true\n";
+    for (rows, list, place) in [
+        ("bob,pro\nBearer secret,gold\n", "stolen\n", "first in line 3"),
+        ("secret,gold\n", "a\nBearer stolen\n", "leaked.txt:2"),
+    ] {
+        let fixture = Fixture::new(&Config::new(&format!("{LIMIT}{leaked}")));
+        let write = |rows, list: &str| {
+            let mut file = File::create(fixture.folder().join("leaked.txt")).expect("file I/O");
+            file.write_all(list.as_bytes()).expect("file I/O");
+            file.set_modified(UNIX_EPOCH).expect("file I/O");
+            export(fixture.folder(), rows);
+        };
+        write(rows, list);
+        let mut node = fixture.start();
+        assert_eq!(left(&node, "secret"), 700);
+        command(&node, "check / stolen", 1);
+        let status = command(&node, "status --fleet", 1).stdout;
+        assert!(status.contains("no reload succeeds"), "{status}");
+        let refusal = command(&node, "reload", 1).stderr;
+        for said in [status, refusal] {
+            assert!(said.contains(place) && !said.contains("Bearer s"), "{said}");
+        }
+        assert_eq!(node.try_restart().code, Some(1));
+        write("secret,gold\n", "stolen\n");
+        command(&node, "reload", 0);
+        // The failed restart remains a problem.
+        assert!(!command(&node, "status --fleet", 1).stdout.contains("no reload succeeds"));
+    }
+}

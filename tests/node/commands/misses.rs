@@ -38,6 +38,14 @@ fn a_key_command_that_misses_says_so_and_what_to_add() {
         let notes = command(&node, &format!("key {line}"), code).stderr;
         assert!(notes.contains(note), "{line}: {notes}");
     }
+    for line in
+        ["key ban", "key override --limit account --endpoint /in --attribute account=a --deny"]
+    {
+        let address = node.http_path().display().to_string();
+        let words = Vec::from_iter(line.split(' ').chain(["Token abc", "--addr", &address]));
+        let notes = run_in(node.fixture().folder(), &words).stderr;
+        assert!(notes.contains("if that is a scheme"), "{line}: {notes}");
+    }
     for verb in ["refund", "reset"] {
         let notes = command(&node, &format!("key {verb} {ann}"), 0).stderr;
         assert!(!notes.contains("nothing changed"), "{verb}: {notes}");
@@ -139,9 +147,10 @@ fn what_cannot_match_gets_a_warning_without_its_key() {
         ("", "\"secret \",\n", "white space at an end"),
         (
             "present = 'key'\n[request]\nkey = 'header:Authorization'",
-            "Bearer secret,\n",
+            "Bearer secret,\nsecret,\n",
             "line 2 begins with a scheme",
         ),
+        ("", "Token secret,\n", "line 2 begins with a word such as `Token`"),
         ("keys = ['ann']", "secret,\n", "the limit's own `keys` lack it"),
         ("override = [{ keys = ['secret'], deny = true }]", "secret,\n", "an override lists"),
         ("override = [{ keys = ['secret*'], deny = true }]", "", "entry 1 has a `*`"),

@@ -84,6 +84,6 @@ pub use table::region::{PARTS_MAX, RegionPart};
 pub use table::selector::is_shared_key;
 pub use table::storage::StorageConfig;
 pub use table::unix::{DEFAULT_UNIX_MODE, UnixSocket};
-pub use unmatchable::{key_list_warnings, looks_like_pattern, never_read};
+pub use unmatchable::{key_list_warnings, looks_like_pattern, never_read, short_scheme};
 pub use warnings::forget_after_warning;
 pub use write::{write_limits, write_limits_with_plans};

@@ -9,7 +9,7 @@ use std::net::IpAddr;
 
 use compact::SortedMap;
 use limiter::internals::{
-    Lists, ROUTE_FIELD, SCHEMES, caller_network, forwarded_addresses, unknown_variant,
+    Lists, ROUTE_FIELD, SCHEMES, bare_pattern, caller_network, forwarded_addresses, unknown_variant,
 };
 use limiter::{Limit, Network, Plan, Request, Selector, Subject};
 use wire::forwarded::{RequestReader, Source};
@@ -98,6 +98,8 @@ impl<'l> RowDoubts<'l> {
             && self.overridden.contains(&*normal(self.keys.limit, key.as_bytes()));
         let doubt = of_export(key).or_else(|| self.keys.doubt(key));
         let doubt = doubt.or_else(|| never_read(self.source?, key));
+        let doubt =
+            doubt.or_else(|| short_scheme(key).filter(|_| self.keys.limit.key() == "{key}"));
         let doubt = doubt.or_else(|| unfolded(key).filter(|_| self.is_folded));
         self.doubts.add(line, doubt.or(is_overridden.then_some(OVERRIDDEN)));
     }
@@ -167,8 +169,6 @@ fn for_selector(selector: &Selector, keys: &LimitKeys<'_>, has_request: bool) ->
     let mut warnings = Doubts::of(doubts).describe("in `keys`, entry");
     let patterns = selector.exact_attributes().filter(|(_, value)| value.contains('*'));
     warnings.extend(patterns.map(|(name, _)| format!("the attribute {} {LITERAL}", quoted(name))));
-    let of_key = selector.match_lists().remove(Selector::KEY).unwrap_or_default();
-    warnings.extend(of_key.iter().any(|it| is_any_credential(it.text)).then(|| ONLY_SCHEME.into()));
     for endpoint in selector.endpoints() {
         let remedy = endpoint_remedy(endpoint).or_else(|| start_remedy(endpoint, has_request));
         let Some(remedy) = remedy else { continue };
@@ -301,10 +301,11 @@ fn network_address(key: &str) -> Option<IpAddr> {
     key.split_once('/').filter(|(_, bits)| bits.parse::<u8>().is_ok())?.0.parse().ok()
 }
 
-/// Whether `pattern` is like `Bearer *`, which has no meaning for a key without its scheme.
-fn is_any_credential(pattern: &str) -> bool {
-    let word = pattern.trim_end_matches('*').strip_suffix(' ');
-    word.is_some_and(|word| SCHEMES.iter().any(|it| word.eq_ignore_ascii_case(it)))
+/// Doubts a key or pattern such as `Token abc` or `Bearer *`. Unlike `Bearer abc`, it is no error.
+pub fn short_scheme(key: &str) -> Option<&'static str> {
+    let (word, _) = key.split_once(' ')?;
+    let is_scheme = SCHEMES.iter().any(|it| word.eq_ignore_ascii_case(it));
+    (is_scheme && bare_pattern(key.as_bytes()).is_none()).then_some(SHORT_SCHEME)
 }
 
 fn has_wildcard(text: &str) -> bool {
@@ -326,10 +327,9 @@ const LITERAL: &str = "has a `*`, which matches only itself; move it from `attri
                        which also ignores case";
 const EMPTY: &str = "is empty, which the node takes as absent; use `absent`";
 const SCHEME: &str = "begins with a scheme such as `Bearer`, which the node drops; write only the \
-                      rest, which then matches under every scheme, but keep a row or listed key with \
-                      usage, which would start afresh";
-const ONLY_SCHEME: &str = "`match` selects the key by a scheme such as `Bearer`, which gateways and \
-                           middleware drop; match an attribute, or the beginning of the credential";
+                      rest, which then matches under every scheme";
+const SHORT_SCHEME: &str = "begins with a word such as `Token`, and matches only the whole text; if that \
+                            is a scheme, which gateways and middleware drop, give the key without it";
 const QUESTION_MARK: &str = "begins with `?`, which is no part of the query; drop it";
 const ESCAPE: &str =
     "has an escape such as `%20`, which the node decodes; write the character itself";

@@ -2,13 +2,19 @@
 
 use std::borrow::Cow;
 
+use hashbrown::HashSet;
 use smallvec::{SmallVec, smallvec};
 
 use super::request::NO_KEY;
 
 /// The common schemes of `Authorization`.
 pub const SCHEMES: [&str; 6] = ["Bearer", "Basic", "Digest", "Token", "ApiKey", "OAuth"];
-/// After any other word, only a single word of this length is a credential. `Ann Smith` has none.
+/// How nearly all clients begin the value of `Authorization`.
+pub(crate) const BEARER: &[u8] = b"Bearer ";
+/// Ends the error about an entry that [`lone_schemes`] has found. Logs would hide words in backticks.
+pub const LONE_SCHEME: &str = "begins with a scheme, as in Bearer KEY, and so does not match KEY; \
+                               write only KEY, or list both if clients send the whole text";
+/// Except after `Bearer`, only a single word of this length is a credential. `Token Labs` has none.
 const CREDENTIAL_BYTES_MIN: usize = 16;
 const BASE64_DIGITS: &[u8; 64] =
     b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
@@ -30,27 +36,38 @@ pub fn credentials(value: &[u8]) -> SmallVec<[Cow<'_, [u8]>; 2]> {
     }
 }
 
-/// The key that the header gives, if an operator has listed a whole value such as `Bearer KEY`.
-pub(crate) fn bare_key(entry: &[u8]) -> Option<Cow<'_, [u8]>> {
-    after_scheme(entry)?;
-    Some(credentials(entry).swap_remove(0)).filter(|key| !key.is_empty() && **key != *NO_KEY)
+/// The key that the header gives, if `entry` is a whole value such as `Bearer KEY`.
+pub fn bare_key(entry: &[u8]) -> Option<Vec<u8>> {
+    bare_pattern(entry)?;
+    Some(credentials(entry).swap_remove(0).into_owned())
+        .filter(|key| !key.is_empty() && key != NO_KEY)
 }
 
 /// Like [`bare_key`], for a pattern. `Bearer *` has none, because `*` would match every caller.
-pub(crate) fn bare_pattern(pattern: &str) -> Option<&str> {
-    let rest = after_scheme(pattern.as_bytes()).filter(|it| it.iter().any(|byte| *byte != b'*'))?;
-    str::from_utf8(rest).ok()
-}
-
-fn after_scheme(entry: &[u8]) -> Option<&[u8]> {
-    let (scheme, rest) = split_scheme(entry);
-    if rest.is_empty() {
+pub fn bare_pattern(pattern: &[u8]) -> Option<Vec<u8>> {
+    let (scheme, rest) = split_scheme(pattern);
+    if rest.iter().all(|byte| *byte == b'*') {
         return None;
     }
-    let is_common = SCHEMES.iter().any(|it| scheme.eq_ignore_ascii_case(it.as_bytes()));
     let is_word = scheme.iter().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(byte));
     let is_long = rest.len() >= CREDENTIAL_BYTES_MIN && !rest.iter().any(u8::is_ascii_whitespace);
-    (is_common || (is_word && is_long)).then_some(rest)
+    (scheme.eq_ignore_ascii_case(b"bearer") || (is_word && is_long)).then(|| rest.to_vec())
+}
+
+/// The position and the `bare` form of each entry with a scheme, unless `entries` has that form too.
+/// Such an entry would miss the callers of gateways and middleware, which drop the scheme.
+pub fn lone_schemes(
+    entries: &[impl AsRef<[u8]>],
+    bare: fn(&[u8]) -> Option<Vec<u8>>,
+) -> Vec<(usize, Vec<u8>)> {
+    let entries = entries.iter().map(AsRef::as_ref);
+    let mut found: Vec<_> =
+        entries.clone().enumerate().filter_map(|(at, it)| Some((at, bare(it)?))).collect();
+    if !found.is_empty() {
+        let listed: HashSet<_> = entries.collect();
+        found.retain(|(_, key)| !listed.contains(key.as_slice()));
+    }
+    found
 }
 
 fn split_scheme(value: &[u8]) -> (&[u8], &[u8]) {

@@ -12,7 +12,9 @@ use super::command::{
     Banned, CommandEffect, CommandTarget, KeyParameters, OperatorCommand, Overridden,
 };
 use super::quota::set_quota;
-use crate::model::{BucketId, NO_KEY, OPERATION_NS_MAX, OPERATIONS_MAX, OperationError, bare_key};
+use crate::model::{
+    BEARER, BucketId, NO_KEY, OPERATION_NS_MAX, OPERATIONS_MAX, OperationError, bare_key,
+};
 use crate::plan::{Bans, Plan};
 use crate::state::LimiterState;
 
@@ -255,7 +257,8 @@ impl ActiveCommands {
     ) -> usize {
         let mut registers = self.registers.lock();
         let mut dropped = 0;
-        for command in commands {
+        for mut command in commands {
+            restore_scheme(state, &mut command);
             if registers.rows.get(&command.target).is_none_or(|row| row.version < command.version) {
                 dropped += usize::from(!registers.write(state, now_ns, command));
             }
@@ -352,6 +355,21 @@ impl ActiveCommands {
             Some(Overridden { key, limit, quota, for_ns: active.left_ns(now_ns) })
         });
         overridden.collect()
+    }
+}
+
+/// Where a rule listed `Bearer KEY`, release 0.9.0 stored an override of `KEY` for the bucket of that
+/// entry. Under the entry's name, it keeps reaching `KEY`, and an operator can end it.
+fn restore_scheme(state: &LimiterState, command: &mut OperatorCommand) {
+    let CommandTarget::Override { rule: id, hash } = command.target else { return };
+    let Some(CommandEffect { parameters: Some((key, _)), .. }) = &mut command.effect else {
+        return;
+    };
+    let plan = state.plan();
+    let Some(rule) = plan.rule_by_id(id).filter(|rule| rule.template.is_key()) else { return };
+    let entry = [BEARER, key].concat();
+    if state.hasher.hash_listed(id, &rule.template, &entry) == hash {
+        *key = state.hasher.digester().name(&entry).into_owned();
     }
 }
 

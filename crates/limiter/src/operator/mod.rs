@@ -87,7 +87,7 @@ fn ban_of(
 /// Whether `ban` is that of `Bearer KEY` or the like, and so applies to the `subject` `KEY` too.
 fn has_scheme_before(ban: &Banned, subject: &Subject) -> bool {
     let (Subject::Key(banned), Subject::Key(key)) = (&ban.subject, subject) else { return false };
-    bare_key(banned).is_some_and(|bare| *bare == **key)
+    bare_key(banned).is_some_and(|bare| bare == *key)
 }
 
 /// What a ban or key override keeps of the key, and tells the peers.

@@ -13,7 +13,7 @@ use super::names::Names;
 use super::owners::MemoryBudget;
 use super::rule::{Rule, RuleGenerations};
 use crate::bucket::{Parameters, Space};
-use crate::model::{BucketId, Quota, RULES_MAX, RuleNumber};
+use crate::model::{BucketId, NO_KEY, Quota, RULES_MAX, RuleNumber};
 use crate::repairs::BucketSet;
 
 /// A plan that a limiter has activated. A shard adopts it when it is first locked with it.
@@ -64,7 +64,6 @@ impl ActivePlan {
         plan.index_numbers();
         plan.link_plan_rules();
         plan.assign_owners();
-        plan.assign_aliases(hasher);
         plan.all_rules_mut().for_each(Rule::choose_sampling);
         Self::unchanged(Arc::new(plan), 0)
     }
@@ -134,7 +133,6 @@ impl ActivePlan {
         plan.index_numbers();
         plan.link_plan_rules();
         plan.assign_owners();
-        plan.assign_aliases(hasher);
         plan.all_rules_mut().for_each(Rule::choose_sampling);
         moves.sort();
         let next = Self::unchanged(Arc::new(plan), self.generation + 1);
@@ -257,6 +255,7 @@ fn activate(rule: &mut Rule, hasher: &BucketHasher) {
     rule.summarise();
     if let Some(customers) = &mut rule.customers {
         customers.activate(hasher, rule.id, &rule.template);
+        rule.template.has_keyless_row = customers.table.contains(NO_KEY) && rule.template.is_key();
     }
 }
 

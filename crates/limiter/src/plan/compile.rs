@@ -18,9 +18,9 @@ use super::template::KeyTemplate;
 use super::ties::{TieDetector, shared_networks};
 use crate::bucket::Allowance;
 use crate::model::{
-    ATTRIBUTE_NAME_BYTES_MAX, ATTRIBUTE_VALUE_BYTES_MAX, ATTRIBUTES_MAX, DEFAULT_UNIT, Limit,
-    Network, PATTERNS_MAX, Quota, RULES_MAX, RuleNumber, Selector, UNIT_BYTES_MAX, VALUE_BYTES_MAX,
-    bare_key, ip,
+    ATTRIBUTE_NAME_BYTES_MAX, ATTRIBUTE_VALUE_BYTES_MAX, ATTRIBUTES_MAX, DEFAULT_UNIT, LONE_SCHEME,
+    Limit, Network, PATTERNS_MAX, Quota, RULES_MAX, RuleNumber, Selector, UNIT_BYTES_MAX,
+    VALUE_BYTES_MAX, bare_key, ip, lone_schemes,
 };
 
 /// The maximum number of overrides per limit. It bounds the pairwise comparison of equally specific
@@ -436,16 +436,8 @@ fn key_list(selector: &Selector, template: &KeyTemplate) -> Result<Option<Listed
     }
     values.compact_sort();
     values.dedup();
-    let written: Arc<[_]> = values.into();
-    let bare = written.iter().filter(|_| template.is_key()).filter_map(|key| bare_key(key));
-    let mut values: Vec<_> = bare.map(Vec::from).collect();
-    let values = if values.is_empty() {
-        Arc::clone(&written)
-    } else {
-        values.extend_from_slice(&written);
-        values.compact_sort();
-        values.dedup();
-        values.into()
-    };
-    Ok(Some(ListedKeys { template: template.clone(), values, written }))
+    if template.is_key() && !lone_schemes(&values, bare_key).is_empty() {
+        return Err(format!("a listed key {LONE_SCHEME}"));
+    }
+    Ok(Some(ListedKeys { template: template.clone(), values: values.into() }))
 }

@@ -17,7 +17,7 @@ use super::settings::LISTED_IN_NETWORK;
 use crate::bucket::{Allowance, Parameters};
 use crate::model::{
     BucketId, CARRIED, Limit, Lists, Op, Quota, RULES_MAX, Request, RequestError, RuleNumber,
-    Selector, Unmatched,
+    Selector, Unmatched, bare_key,
 };
 
 /// An immutable set of compiled limits.
@@ -186,6 +186,11 @@ impl Plan {
         let first = self.rules.partition_point(|rule| rule.at.limit < index);
         if self.rules[first].ipv4_prefix() < 32 {
             return Err(CustomerError::Limit(LISTED_IN_NETWORK.into()));
+        }
+        let has_lone_scheme =
+            table.keys_after(b"").filter_map(bare_key).any(|key| !table.contains(&key));
+        if has_lone_scheme && self.rules[first].template.is_key() {
+            return Err(CustomerError::Scheme);
         }
         if self.rules[first].is_exact {
             table

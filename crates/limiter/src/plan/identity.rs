@@ -148,10 +148,11 @@ impl BucketHasher {
         let mut hasher = self.start(id);
         let has_opaque_address = template.write(request, &self.digester, &mut hasher)?;
         let hash = hasher.finish();
-        let hash = match (template.resolve_alias(hash), template.keyless_address(request)) {
-            (Some(listed), _) => listed,
-            (None, Some(address)) => self.hash_keyless(hash, address, template.prefixes()),
-            (None, None) => hash,
+        let hash = match template.keyless_address(request) {
+            Some(address) if !template.has_keyless_row => {
+                self.hash_keyless(hash, address, template.prefixes())
+            }
+            _ => hash,
         };
         Ok((hash, has_opaque_address))
     }

@@ -7,12 +7,9 @@ use hashbrown::HashMap;
 use super::long::Digester;
 use super::secrets::is_mask;
 use crate::model::{
-    Lists, NetworkMap, OPERATION_KEY_BYTES_MAX, Reason, Request, Subject, Verdict, Wait, bare_key,
-    ip,
+    BEARER, Lists, NetworkMap, OPERATION_KEY_BYTES_MAX, Reason, Request, Subject, Verdict, Wait,
+    bare_key, ip,
 };
-
-/// How nearly all clients begin the value of `Authorization`.
-const BEARER: &[u8] = b"Bearer ";
 
 /// A map from keys and networks to values.
 #[derive(Clone, Debug, Default)]
@@ -23,8 +20,6 @@ pub(crate) struct Subjects<T> {
     has_masks: bool,
     /// Whether a key is a mask, or may be an abbreviation that begins with [`BEARER`].
     may_hide_scheme: bool,
-    /// What was written for each key that [`Self::add_bare_keys`] has changed.
-    written: HashMap<Vec<u8>, Option<T>>,
 }
 
 impl<T> Subjects<T> {
@@ -37,21 +32,6 @@ impl<T> Subjects<T> {
                 self.keys.insert(key, value)
             }
             Subject::Network(network) => self.networks.insert(network, value),
-        }
-    }
-
-    /// Lets each entry `Bearer KEY` apply to `KEY` too, so that a check needs no second search.
-    /// `stricter` chooses between the entries of one key.
-    fn add_bare_keys(&mut self, stricter: fn(T, T) -> T)
-    where
-        T: Copy,
-    {
-        let bare =
-            self.keys.iter().filter_map(|(key, value)| Some((bare_key(key)?.into(), *value)));
-        for (key, value) in bare.collect::<Vec<(Vec<u8>, T)>>() {
-            let earlier = self.keys.get(&key).copied();
-            self.written.entry(key.clone()).or_insert(earlier);
-            self.keys.insert(key, earlier.map_or(value, |earlier| stricter(earlier, value)));
         }
     }
 
@@ -109,7 +89,6 @@ impl CompiledLists {
                 return Err(ListConflict(subject));
             }
         }
-        subjects.add_bare_keys(bool::max);
         Ok(subjects)
     }
 
@@ -122,11 +101,8 @@ impl CompiledLists {
 
     /// All subjects in sorted order, each with whether it is banned.
     pub(crate) fn sorted(&self) -> Vec<(Subject, bool)> {
-        let Self { keys, networks, written, .. } = self;
-        let keys = keys.iter().filter_map(|(key, is_banned)| {
-            let is_banned = written.get(key).copied().unwrap_or(Some(*is_banned))?;
-            Some((Subject::Key(key.clone()), is_banned))
-        });
+        let Self { keys, networks, .. } = self;
+        let keys = keys.iter().map(|(key, is_banned)| (Subject::Key(key.clone()), *is_banned));
         let networks =
             networks.entries().iter().map(|(network, is)| (Subject::Network(*network), *is));
         let mut all: Vec<_> = keys.chain(networks).collect();
@@ -144,7 +120,12 @@ impl Bans {
         for (subject, until_ns) in bans {
             subjects.insert(subject, until_ns);
         }
-        subjects.add_bare_keys(|one, other| Some(one?.max(other?)));
+        // A stored ban of `Bearer KEY` must stop `KEY`, and nobody can be asked to rewrite it.
+        let bare = subjects.keys.iter().filter_map(|(key, until)| Some((bare_key(key)?, *until)));
+        for (key, until_ns) in Vec::from_iter(bare) {
+            let longest = subjects.keys.entry(key).or_insert(until_ns);
+            *longest = longest.zip(until_ns).map(|(one, other)| one.max(other));
+        }
         subjects
     }
 

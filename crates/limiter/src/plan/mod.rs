@@ -1,7 +1,6 @@
 //! The compiled limits: which rules apply to a request, and which bucket each rule counts it in.
 
 mod active;
-mod aliases;
 mod allowances;
 mod combinations;
 mod compile;

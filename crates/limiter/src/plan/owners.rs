@@ -78,16 +78,11 @@ impl Plan {
     /// The keys of the only buckets that `rule` can have, or none if callers can add buckets. The key
     /// `-` has one for each address, and those must not fill the room that is set aside for customers.
     pub(crate) fn keys_of(&self, rule: &Rule) -> &[Vec<u8>] {
-        let keys = self.listed_keys(rule);
-        if rule.template.is_key() && keys.iter().any(|key| key == NO_KEY) { &[] } else { keys }
-    }
-
-    /// The only keys that `rule` can match, or none if it matches any.
-    pub(super) fn listed_keys(&self, rule: &Rule) -> &[Vec<u8>] {
         let limit = self.limits().get(rule.at.limit).filter(|it| it.name == rule.limit_name());
         let Some(limit) = limit else { return &[] };
         let own = rule.at.override_index.map(|index| &limit.overrides[index].selector.keys);
-        own.filter(|keys| !keys.is_empty()).unwrap_or(&limit.selector.keys)
+        let keys = own.filter(|keys| !keys.is_empty()).unwrap_or(&limit.selector.keys);
+        if rule.template.is_key() && keys.iter().any(|key| key == NO_KEY) { &[] } else { keys }
     }
 }
 

@@ -4,8 +4,6 @@ use std::borrow::Cow;
 use std::hash::Hasher;
 use std::sync::Arc;
 
-use hashbrown::HashMap;
-
 use super::long::Digester;
 use super::matching::PathValues;
 use crate::model::{
@@ -29,10 +27,11 @@ pub(crate) struct KeyTemplate {
     parts: Vec<KeyPart>,
     prefixes: ip::Prefixes,
     /// How many lengths of a key, from 2 on, need nothing but their hash. That is 0 unless the
-    /// template is `{key}` and has no aliases. A check thus tests all that with one comparison.
+    /// template is `{key}`. A check thus tests both with one comparison.
     whole_key_lengths: usize,
-    /// The bucket that takes the place of another. See [`super::aliases`].
-    aliases: Option<Arc<HashMap<u64, u64>>>,
+    /// The rule's table has a row for `-`. That is the quota of one bucket, which all callers without
+    /// a key then share.
+    pub(super) has_keyless_row: bool,
     /// The template is `{ip}`, and each IPv4 address has its own bucket.
     is_address: bool,
     /// Fills the attributes that a request lacks.
@@ -117,7 +116,7 @@ impl KeyTemplate {
                 parts: Vec::new(),
                 prefixes,
                 whole_key_lengths: 0,
-                aliases: None,
+                has_keyless_row: false,
                 is_address: false,
                 path: None,
             });
@@ -150,33 +149,19 @@ impl KeyTemplate {
         if parts.len() > PARTS_MAX {
             return Err(format!("the key `{text}` has more than {PARTS_MAX} parts"));
         }
-        let mut template = Self {
+        Ok(Self {
             parts,
             prefixes,
-            whole_key_lengths: 0,
-            aliases: None,
+            whole_key_lengths: if text == "{key}" { KEY_VERBATIM_BYTES_MAX - 1 } else { 0 },
+            has_keyless_row: false,
             is_address: text == "{ip}",
             path: None,
-        };
-        template.set_aliases(HashMap::new());
-        Ok(template)
+        })
     }
 
     /// Whether the template is `{key}`.
     pub(crate) fn is_key(&self) -> bool {
         self.single_source() == Some(&KeySource::Key)
-    }
-
-    pub(super) fn set_aliases(&mut self, aliases: HashMap<u64, u64>) {
-        let is_whole = self.is_key() && aliases.is_empty();
-        self.whole_key_lengths = if is_whole { KEY_VERBATIM_BYTES_MAX - 1 } else { 0 };
-        self.aliases = (!aliases.is_empty()).then(|| Arc::new(aliases));
-    }
-
-    /// The listed bucket for which the bucket `hash` stands, if any.
-    #[inline(always)]
-    pub(super) fn resolve_alias(&self, hash: u64) -> Option<u64> {
-        self.aliases.as_ref()?.get(&hash).copied()
     }
 
     /// The address of a caller without a key, if the template would not tell it from the others.

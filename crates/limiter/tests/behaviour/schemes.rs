@@ -1,9 +1,9 @@
-//! Entries such as `Bearer KEY`, which match both that text and the `KEY` that a header gives.
+//! Entries such as `Bearer KEY`, which need `KEY` beside them unless they are an operator's commands.
 
 use limiter::internals::Lists;
 use limiter::{
-    CustomerPlan, CustomerTable, Limit, Limiter, Operation, Plan, Quota, Request, Selector,
-    Subject, Unmatched,
+    CustomerError, CustomerPlan, CustomerTable, Limit, Limiter, Operation, Plan, Quota, Request,
+    Selector, Subject, Unmatched,
 };
 
 use crate::support::{HOUR, SECOND, START, bucket, keys, limiter, over, passes};
@@ -35,49 +35,71 @@ fn served<const N: usize>(limiter: &Limiter, keys: [&str; N]) -> [usize; N] {
     keys.map(|key| passes(limiter, START, key, 10))
 }
 
-#[test]
-fn both_forms_share_the_bucket_of_a_row() {
+/// The plan in which `rows` have eight units.
+fn with_rows(rows: &[&str]) -> Result<Plan, CustomerError> {
     let limit = limit();
     let mut table = CustomerTable::builder(&limit).unwrap();
-    for (key, quota) in [
-        ("Bearer ann", hourly(8)),
-        ("token bob", Quota::Deny),
-        ("Bearer cy", hourly(8)),
-        ("cy", hourly(5)),
-        ("Api-Key 0123456789abcdef", hourly(6)),
-        ("Dee Smith", hourly(8)),
-    ] {
-        let id = table.add_plan(CustomerPlan::new(None, quota)).unwrap();
+    let id = table.add_plan(CustomerPlan::new(None, hourly(8))).unwrap();
+    for key in rows {
         table.add_row(key.as_bytes(), id).unwrap();
     }
-    let limiter = start(plan().with_customers("l", table.finish()).unwrap());
-    assert_eq!(passes(&limiter, START, "Bearer ann", 2), 2);
-    assert_eq!(served(&limiter, ["ann", "Bearer ann", "bob", "token bob"]), [6, 0, 0, 0]);
-    assert_eq!(served(&limiter, ["cy", "0123456789abcdef", "Smith"]), [5, 6, 3]);
+    plan().with_customers("l", table.finish())
+}
+
+fn with_override(selector: Selector) -> Result<Plan, limiter::PlanError> {
+    Plan::compile(vec![limit().with_overrides([over(selector, hourly(8))])], Unmatched::Allow)
+}
+
+/// `Labs` once spent the quota of `Token Labs`, and `Income` had the exemption of `Basic Income`.
+#[test]
+fn an_entry_matches_only_its_whole_text() {
+    let entries = ["Token Labs", "Bearer ann", "ann"];
+    let pattern = Selector::default().with_match("key", entries);
+    for plan in
+        [with_rows(&entries).ok(), with_override(keys(&entries)).ok(), with_override(pattern).ok()]
+    {
+        let limiter = start(plan.unwrap());
+        assert_eq!(served(&limiter, ["Labs", "Token Labs", "ann", "Bearer ann"]), [3, 8, 8, 8]);
+    }
+    let lists = Lists { allow: vec![key("Basic Income")], ban: vec![key("OAuth Partners")] };
+    let limiter = start(plan().with_lists(lists).unwrap());
+    let ban = Operation::Ban { subject: key("Digest Weekly"), for_ns: None };
+    limiter.operate(START, &ban).unwrap();
+    assert_eq!(served(&limiter, ["Income", "Partners", "Weekly"]), [3, 3, 3]);
+    assert_eq!(served(&limiter, ["Basic Income", "OAuth Partners", "Digest Weekly"]), [10, 0, 0]);
 }
 
 #[test]
-fn overrides_match_both_forms() {
-    let pattern = |text| Selector::default().with_match("key", [text]);
-    let limiter = limiter(vec![limit().with_overrides([
-        over(keys(&["Bearer ann", "Basic YW5uOnA"]), hourly(8)),
-        // This was no tie before the first override matched `ann`, so it is no error.
-        over(keys(&["ann"]), hourly(5)),
-        over(pattern("Bearer test_*"), hourly(1)),
-        over(pattern("Token *"), Quota::Unlimited),
-    ])]);
-    assert_eq!(served(&limiter, ["ann", "Bearer ann", "YW5uOnA="]), [8, 0, 8]);
-    assert_eq!(served(&limiter, ["test_1", "Bearer test_2", "other"]), [1, 1, 3]);
+fn an_entry_with_a_scheme_is_refused_without_its_bare_key() {
+    for entry in ["bearer ann", "Api-Key 0123456789abcdef"] {
+        assert_eq!(with_rows(&[entry, "bob"]).err(), Some(CustomerError::Scheme));
+        for selector in [keys(&[entry, "bob"]), Selector::default().with_match("key", [entry])] {
+            assert!(with_override(selector).unwrap_err().message.contains("write only KEY"));
+        }
+    }
+    assert!(with_rows(&["Api-Key 0123456789abcde"]).is_ok());
 }
 
+/// Beside a row `Bearer ann`, release 0.9.0 stored an override of `ann` for the bucket of that row.
 #[test]
-fn lists_match_both_forms_and_keep_their_entries() {
-    let allow = vec![key("Bearer ann"), key("cy")];
-    let ban = vec![key("Bearer bob"), key("Bearer cy")];
-    let plan = plan().with_lists(Lists { allow: allow.clone(), ban: ban.clone() }).unwrap();
-    assert_eq!((plan.lists().allow, plan.lists().ban), (allow, ban));
-    let keys = ["ann", "Bearer ann", "bob", "Bearer bob", "cy", "dee"];
-    assert_eq!(served(&start(plan), keys), [10, 10, 0, 0, 0, 3]);
+fn an_override_that_was_stored_for_the_bucket_of_a_row_keeps_its_effect() {
+    let request = Request::check(b"", b"Bearer ann");
+    let former = start(plan());
+    let deny = Operation::Override {
+        request: request.clone(),
+        limit: "l",
+        quota: Quota::Deny,
+        for_ns: None,
+    };
+    former.operate(START, &deny).unwrap();
+    let (mut stored, _) = former.commands_since(START, 0, 1);
+    stored[0].effect.as_mut().unwrap().parameters.as_mut().unwrap().0 = b"ann".into();
+
+    let limiter = start(with_rows(&["ann"]).unwrap());
+    limiter.merge_commands(START, stored);
+    assert_eq!(served(&limiter, ["ann"]), [0]);
+    limiter.operate(START, &Operation::EndOverride { request, limit: "l" }).unwrap();
+    assert_eq!(served(&limiter, ["ann"]), [8]);
 }
 
 #[test]

@@ -13,6 +13,7 @@ use std::cell::OnceCell;
 use std::collections::HashMap;
 use std::path::Path;
 
+use limiter::internals::{LONE_SCHEME, bare_key};
 use limiter::{
     BillingDay, Calendar, CalendarSpan, CustomerError, CustomerPlan, CustomerPlanId, CustomerTable,
     CustomerTableBuilder, Limit, Quota,
@@ -22,6 +23,7 @@ use wire::forwarded::RequestReader;
 use self::billing::BillingStart;
 use self::rows::{Column, Fault, Rows, key_of, value_of};
 use crate::csv::unmarked;
+use crate::display::count;
 use crate::encoding::decode_lossy;
 use crate::lint::{WRITE_PATHS, as_counted};
 use crate::syntax::error::{ConfigErrors, quoted};
@@ -73,6 +75,8 @@ pub(crate) struct ParsedTable {
     pub(crate) is_blank: bool,
     /// The number of skipped rows, and the fault of the first.
     pub(crate) skipped: Option<(usize, String)>,
+    /// The fault of the first row such as `Bearer KEY` for which a start has added the row `KEY`.
+    pub(crate) lone_scheme: Option<String>,
 }
 
 /// Like [`parse_customers`], and warns about the rows that cannot match.
@@ -99,6 +103,7 @@ pub(crate) fn parse_with_warnings(
         billed: HashMap::new(),
         lines: Vec::new(),
         odd_paths: Vec::new(),
+        bare_rows: Vec::new(),
         unzoned_line: OnceCell::new(),
         doubts: RowDoubts::new(limit, request),
     };
@@ -127,6 +132,15 @@ pub(crate) fn parse_with_warnings(
             quoted(limit.name())
         ));
     }
+    // To skip these rows would take the plans of perhaps all customers, and lift their suspensions.
+    reader.bare_rows.retain(|(_, key, plan)| reader.builder.add_row(key, *plan) == Ok(true));
+    let lone_scheme = reader.bare_rows.first().map(|(line, ..)| {
+        let (rows, name) = (count(reader.bare_rows.len(), "row"), quoted(limit.name()));
+        format!("in {rows} of the table of {name}, first in line {line}, the key {LONE_SCHEME}")
+    });
+    if let (BadRows::Refuse, Some(why)) = (bad_rows, &lone_scheme) {
+        return Err(refuse(why.clone()));
+    }
     let table = reader.builder.finish();
     if let Some((line, _)) = reader.odd_paths.iter().find(|(_, it)| !table.contains(it)) {
         let why = format!(
@@ -141,7 +155,7 @@ pub(crate) fn parse_with_warnings(
         }
     }
     let is_blank = table.is_empty() && skipped.is_none() && !has_comment;
-    Ok(ParsedTable { table, warnings, is_blank, skipped })
+    Ok(ParsedTable { table, warnings, is_blank, skipped, lone_scheme })
 }
 
 /// Parses a list of keys: the column `column` of CSV, or else one key on each line.
@@ -223,6 +237,8 @@ struct TableReader<'s> {
     lines: Vec<u32>,
     /// The line of each path that counts in another form, and that form.
     odd_paths: Vec<(u32, Vec<u8>)>,
+    /// The line, the bare key and the plan of each row with a scheme.
+    bare_rows: Vec<(u32, Vec<u8>, CustomerPlanId)>,
     /// The first line whose billing day depends on a zone that it lacks.
     unzoned_line: OnceCell<u32>,
     doubts: RowDoubts<'s>,
@@ -255,6 +271,8 @@ impl TableReader<'_> {
             Err(error @ CustomerError::TooManyRows) => return Err(Fault::last(error.to_string())),
             Err(error) => return Err(Fault::at(KEY, error.to_string())),
         }
+        let bare = bare_key(key.as_bytes()).filter(|_| self.limit.key() == "{key}");
+        self.bare_rows.extend(bare.map(|key| (line, key, id)));
         Ok(())
     }
 

@@ -53,7 +53,7 @@ pub struct LiveSettings {
     pub blank_ban_file: Option<PathBuf>,
     /// The limits whose table has no rows, and no comment which says that this is intended.
     pub blank_tables: Vec<String>,
-    /// A message for each table in which the start has skipped bad rows.
+    /// A message for each table or list whose bad rows only a start accepts.
     pub skipped_rows: Vec<String>,
     /// The file and line of each network that `[ban]` has from a file.
     pub ban_lines: NetworkLines,

@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use compact::SortedSet;
-use limiter::internals::Lists;
+use limiter::internals::{LONE_SCHEME, Lists};
 use limiter::{Plan, Subject, Unmatched};
 use toml::de::DeTable;
 use wire::forwarded::RequestReader;
@@ -286,8 +286,26 @@ fn parse_document(
             None
         }
     };
+    // A node of an earlier release has accepted such a text, which a recording may have kept.
+    if are_lists_copied(text) {
+        problems.lone_schemes.clear();
+    }
+    let mut of_files = None;
+    for (span, line) in std::mem::take(&mut problems.lone_schemes) {
+        match line {
+            // An export can bring such a line at night, so a start only reports it.
+            Some(line) => of_files = of_files.or(Some(line)),
+            None => problems.add(&span, format!("this entry {LONE_SCHEME}")),
+        }
+    }
     match config {
-        Some(config) if problems.is_empty() => Ok(config),
+        Some(mut config) if problems.is_empty() => {
+            config
+                .live
+                .skipped_rows
+                .extend(of_files.map(|it| format!("{it}: this entry {LONE_SCHEME}")));
+            Ok(config)
+        }
         _ => Err(problems.into_errors(&lines, file)),
     }
 }

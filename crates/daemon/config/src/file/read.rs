@@ -98,6 +98,9 @@ pub(super) fn with_tables(
     bad_rows: BadRows,
     content_of: &mut dyn FnMut(&Path) -> Result<Vec<u8>, ConfigErrors>,
 ) -> Result<Config, ConfigErrors> {
+    if let (BadRows::Refuse, Some(fault)) = (bad_rows, config.live.skipped_rows.first()) {
+        return Err(ConfigErrors::about_file(Path::new("a list"), fault));
+    }
     for (index, settings) in config.limit_settings.iter().enumerate() {
         let Some(source) = &settings.customers else { continue };
         let limit = config.plan.limits()[index].clone();
@@ -105,6 +108,7 @@ pub(super) fn with_tables(
         let parsed = parse_with_warnings(&bytes, (source, &limit), &config.live.request, bad_rows)?;
         drop(bytes);
         config.warnings.extend(parsed.warnings);
+        config.live.skipped_rows.extend(parsed.lone_scheme);
         config.live.blank_tables.extend(parsed.is_blank.then(|| limit.name().to_owned()));
         config.live.skipped_rows.extend(parsed.skipped.map(|(rows, first)| {
             let rows = count(rows, "bad row");
@@ -112,7 +116,8 @@ pub(super) fn with_tables(
             format!("the start has skipped {rows} in the table of {name}, the first in {first}")
         }));
         let plan = config.plan.with_customers(limit.name(), parsed.table);
-        config.plan = plan.expect("the table was built for this limit");
+        config.plan =
+            plan.map_err(|why| ConfigErrors::about_file(&source.file, why.to_string()))?;
     }
     config.warnings.extend(config.live.blank_table_notices());
     config.warnings.extend_from_slice(&config.live.skipped_rows);

@@ -12,7 +12,7 @@ use super::{LintedLimit, Policy, about, has_bucket};
 use crate::syntax::error::{proposed, quoted};
 use crate::syntax::section::nearest;
 use crate::table::request::{OWN_ATTRIBUTES_MAX, RESERVED_NAMES};
-use crate::unmatchable::{is_folded_segment, never_read, unfolded};
+use crate::unmatchable::{is_folded_segment, never_read, short_scheme, unfolded};
 
 const HOST: &str = "host";
 
@@ -120,7 +120,7 @@ fn of_values(
 ) -> Vec<String> {
     let of_value = |field: &str, value: &str| match field {
         HOST => of_host(value),
-        _ => never_read(policy.source(field)?, value).map(String::from),
+        _ => of_text(policy, field, value).map(String::from),
     };
     let mut faults = Vec::new();
     let mut add = |setting: &str, field: &str, fault: Option<String>| {
@@ -155,6 +155,11 @@ fn of_values(
         }
     }
     faults
+}
+
+fn of_text(policy: &Policy<'_>, field: &str, value: &str) -> Option<&'static str> {
+    let fault = policy.source(field).and_then(|source| never_read(source, value));
+    fault.or_else(|| short_scheme(value).filter(|_| field == Selector::KEY))
 }
 
 fn is_agent(policy: &Policy<'_>, field: &str) -> bool {
@@ -234,14 +239,14 @@ fn of_host(written: &str) -> Option<String> {
 
 #[deny(clippy::wildcard_enum_match_arm)]
 fn of_lists(policy: &Policy<'_>) -> Vec<String> {
-    let Some(source) = policy.source(Selector::KEY) else { return Vec::new() };
+    let source = policy.source(Selector::KEY).unwrap_or(&Source::Gateway);
     let is_public = matches!(source, Source::Header(it) if PUBLIC_HEADERS.contains(&it.as_str()));
     let lists = policy.plan.lists();
     let of_list = |(name, list): (&str, Vec<Subject>)| {
         let fault = list.iter().find_map(|subject| match subject {
             Subject::Key(key) if source.is_secret() && key.starts_with(b"masked-") => Some(MASK),
             Subject::Key(_) if is_public && name == "allow" => Some(PUBLIC),
-            Subject::Key(key) => never_read(source, &String::from_utf8_lossy(key)),
+            Subject::Key(key) => of_text(policy, Selector::KEY, &String::from_utf8_lossy(key)),
             Subject::Network(_) => None,
             _ => unknown_variant(),
         })?;

@@ -4,6 +4,7 @@
 
 use compact::CompactSort;
 
+use super::list::FileLine;
 use super::secrets::{hide_keys, resembles_token};
 use std::fmt;
 use std::ops::Range;
@@ -216,6 +217,8 @@ impl<'t> LineIndex<'t> {
 pub(crate) struct Problems {
     found: Vec<ConfigProblem>,
     omitted: usize,
+    /// The entries such as `Bearer KEY` whose list lacks `KEY`. Not every caller takes them as errors.
+    pub(crate) lone_schemes: Vec<(SourceSpan, Option<FileLine>)>,
 }
 
 struct ConfigProblem {

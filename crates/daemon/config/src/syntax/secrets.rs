@@ -4,6 +4,8 @@
 //! The file may not be valid TOML, so this reads only as much syntax as it must. If in doubt, it
 //! hides too much.
 
+use limiter::internals::bare_pattern;
+
 /// Only so much of a name counts.
 const NAME_BYTES_MAX: usize = 32;
 /// A shorter word is too easy to guess to be a secret.
@@ -98,7 +100,10 @@ fn list_starts(line: &str) -> impl Iterator<Item = (usize, SecretList)> {
             before[before.len() - in_name.take(NAME_BYTES_MAX).count()..].to_ascii_lowercase();
         let is_slip = || name.contains("key") || strsim::damerau_levenshtein(&name, "keys") <= 1;
         let is_list = line[at + 1..].trim_start().starts_with('[');
+        let text = line[at + 1..].trim_start().strip_prefix(['"', '\'']);
+        let text = text.and_then(|it| it.split(['"', '\'']).next()).unwrap_or_default();
         match name.as_str() {
+            "key" if bare_pattern(text.as_bytes()).is_some() => Some((at + 1, SecretList::Keys)),
             "ips" => Some((at + 1, SecretList::Addresses)),
             "original_name" => Some((at + 1, SecretList::Keys)),
             name if name == "keys" || is_list && is_slip() => Some((at + 1, SecretList::Keys)),

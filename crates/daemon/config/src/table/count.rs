@@ -36,6 +36,7 @@ const DENIAL_STATUSES: [u16; 3] = [429, 403, 503];
 /// `None` means that the `limit` counts its checks, or that a problem was reported.
 pub(super) fn read_count(
     limit: &mut ConfigSection<'_, '_>,
+    template: &str,
     problems: &mut Problems,
 ) -> Option<Spanned<CountedEvent>> {
     let mut section = limit.take_section("count", &COUNT, problems)?;
@@ -46,7 +47,7 @@ pub(super) fn read_count(
     let statuses = read_statuses(&mut section, problems);
     let by_bytes = section.take_bool("bytes", problems).is_some_and(Spanned::into_inner);
     let refusals = section.take_string("refusals", problems);
-    let selector = read_selector(&mut section, problems);
+    let (selector, _) = read_selector(&mut section, template, problems);
     let counts_responses = section.has("status") || by_bytes;
     if !counts_responses && !section.has("refusals") {
         let message = "`count` names nothing to count; write `status = [401]`, `bytes = true` or \

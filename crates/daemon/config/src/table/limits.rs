@@ -24,7 +24,7 @@ use super::per_node::read_per_node;
 use super::quota::{AlgorithmOptions, read_quota};
 use super::region::{DivideError, RegionPart};
 use super::reservations::ReservationSettings;
-use super::selector::{check_key_settings, read_ipv4_prefix, read_selector_and_networks};
+use super::selector::{check_key_settings, read_ipv4_prefix, read_selector};
 use crate::syntax::error::{Problems, SourceSpan, printable, quoted};
 use crate::syntax::schema::{Schema, Setting};
 use crate::syntax::section::ConfigSection;
@@ -365,10 +365,10 @@ fn read_limit<'v>(
     problems: &mut Problems,
 ) -> Option<ParsedLimit<'v>> {
     let name = read_name(&mut section, problems);
-    let (selector, network_lines) = read_selector_and_networks(&mut section, problems);
-    let key = section.take_string("key", problems).map(Spanned::into_inner);
+    let key = section.take_string("key", problems).map_or(DEFAULT_KEY, Spanned::into_inner);
+    let (selector, network_lines) = read_selector(&mut section, key, problems);
     let unit = section.take_string("unit", problems).map(Spanned::into_inner);
-    let count = read_count(&mut section, problems);
+    let count = read_count(&mut section, key, problems);
     let unit = unit.or(count.as_ref().map(|it| default_unit(it.get_ref())));
     let status = read_denial_status(&mut section, problems);
     let (options, quota) = read_quota(&mut section, &AlgorithmOptions::default(), problems);
@@ -389,13 +389,12 @@ fn read_limit<'v>(
     let customers =
         CustomerSettings::read(&mut section, (&options, folder), &mut overdraft, problems);
     let sections = section.take_sections("override", &OVERRIDE, problems).unwrap_or_default();
-    let key = key.unwrap_or(DEFAULT_KEY);
     check_key_settings(&section, key, request.is_some_and(|it| it.key.is_some()), problems);
     let tables: Vec<_> =
         std::iter::once(&section).chain(&sections).map(ConfigSection::table).collect();
     section.finish(problems);
     let spans = sections.iter().map(|section| section.span().clone()).collect();
-    let read = |it| read_override(it, &options, &mut overdraft, problems);
+    let read = |it| read_override(it, key, &options, &mut overdraft, problems);
     let overrides: Vec<_> = sections.into_iter().enumerate().map(read).collect();
 
     let name = name?;
@@ -449,13 +448,14 @@ fn read_limit<'v>(
 
 fn read_override<'v>(
     (index, mut section): (usize, ConfigSection<'v, '_>),
+    key: &str,
     inherited: &AlgorithmOptions<'v>,
     overdraft: &mut OverdraftSettings,
     problems: &mut Problems,
 ) -> Option<(Override, NetworkLines)> {
     let name = section.take_string("name", problems).map(|name| name.into_inner().to_owned());
     let original_name = section.take_string("original_name", problems);
-    let (selector, network_lines) = read_selector_and_networks(&mut section, problems);
+    let (selector, network_lines) = read_selector(&mut section, key, problems);
     let (_, quota) = read_quota(&mut section, inherited, problems);
     overdraft.read_override(&mut section, (index, quota.as_ref()), problems);
     section.finish(problems);

@@ -4,8 +4,9 @@ use std::collections::HashMap;
 use std::path::PathBuf;
 
 use compact::{CompactSort, SortedSet};
-use limiter::internals::{KEY_BYTES_MAX, Lists, unknown_variant};
+use limiter::internals::{KEY_BYTES_MAX, Lists, bare_key, lone_schemes, unknown_variant};
 use limiter::{Network, Subject};
+use toml::Spanned;
 
 use super::json_list;
 use super::network_lines::NetworkLines;
@@ -82,7 +83,9 @@ fn read_list(
         let message = format!("`[{name}]` is empty; write `keys` or `ips`, or drop it");
         problems.add(section.span(), message);
     }
-    for key in section.take_strings("keys", problems).unwrap_or_default() {
+    let keys = section.take_strings("keys", problems).unwrap_or_default();
+    missing_bare_keys(&keys, problems);
+    for key in keys {
         if (1..=KEY_BYTES_MAX).contains(&key.get_ref().len()) {
             spans.entry(Subject::Key(key.get_ref().as_bytes().to_vec())).or_insert(key.span());
         } else {
@@ -99,6 +102,13 @@ fn read_list(
     }
     section.finish(problems);
     Listed { spans, lines }
+}
+
+/// Notes each entry such as `Bearer KEY` for which `keys` lacks `KEY`, and returns those keys.
+pub(super) fn missing_bare_keys(keys: &[Spanned<&str>], problems: &mut Problems) -> Vec<Vec<u8>> {
+    let found = lone_schemes(&Vec::from_iter(keys.iter().map(|it| *it.get_ref())), bare_key);
+    problems.lone_schemes.extend(found.iter().map(|(at, _)| (keys[*at].span(), None)));
+    found.into_iter().map(|(_, key)| key).collect()
 }
 
 /// Takes each subject of both lists out of one, and returns the warnings about that. A download can

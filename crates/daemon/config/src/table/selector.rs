@@ -3,28 +3,24 @@
 use std::collections::HashSet;
 
 use compact::SortedSet;
-use limiter::internals::{caller_network, check_endpoint, check_value_pattern, endpoint_fills};
+use limiter::internals::{
+    bare_pattern, caller_network, check_endpoint, check_value_pattern, endpoint_fills, lone_schemes,
+};
 use limiter::{Limit, Network, Selector};
 use toml::Spanned;
 
 use super::limits::PLAN_MESSAGE_CHARS_MAX;
-use super::lists::{NETWORKS, parse_network};
+use super::lists::{NETWORKS, missing_bare_keys, parse_network};
 use super::network_lines::NetworkLines;
 use crate::syntax::error::{Problems, printable, quoted};
 use crate::syntax::list::{ListEntry, ListOf, stand_in_text};
 use crate::syntax::section::ConfigSection;
 
 /// Drops repeated entries, so that they change neither a derived name nor the hash of the limits.
+/// Also says where the entries of `ips` come from. `template` is the limit's `key`.
 pub(super) fn read_selector(
     section: &mut ConfigSection<'_, '_>,
-    problems: &mut Problems,
-) -> Selector {
-    read_selector_and_networks(section, problems).0
-}
-
-/// Like [`read_selector`], and also says where the entries of `ips` come from.
-pub(super) fn read_selector_and_networks(
-    section: &mut ConfigSection<'_, '_>,
+    template: &str,
     problems: &mut Problems,
 ) -> (Selector, NetworkLines) {
     let endpoints = ENDPOINTS.take(section, "endpoint", problems);
@@ -36,16 +32,27 @@ pub(super) fn read_selector_and_networks(
     let mut keys = section.take_strings("keys", problems).unwrap_or_default();
     let mut seen = HashSet::new();
     keys.retain(|key| seen.insert(*key.get_ref()));
+    let bare_keys =
+        if template == "{key}" { missing_bare_keys(&keys, problems) } else { Vec::new() };
     let (written, files) = CALLER_NETWORKS.take_shared(section, "ips", problems);
     let attributes =
         attributes.into_iter().map(|(name, value)| (name.into_inner(), value.into_inner()));
     let mut selector = Selector::default()
         .with_attributes(attributes)
-        .with_keys(keys.into_iter().map(Spanned::into_inner));
+        .with_keys(keys.into_iter().map(Spanned::into_inner))
+        .with_keys(bare_keys);
     if !endpoints.is_empty() {
         selector = selector.with_endpoints(endpoints.iter().map(|it| &it.value));
     }
-    for (name, entries) in take_match(section, problems).unwrap_or_default() {
+    for (name, mut entries) in take_match(section, problems).unwrap_or_default() {
+        let of_key = entries.iter().filter(|_| name == Selector::KEY).map(|it| &it.value.text);
+        let lone = lone_schemes(&Vec::from_iter(of_key), bare_pattern);
+        for (at, bare) in lone {
+            let ListEntry { value, span, line } = &entries[at];
+            problems.lone_schemes.push((span.clone(), line.clone()));
+            let value = ValuePattern { text: String::from_utf8_lossy(&bare).into(), ..*value };
+            entries.push(ListEntry { value, span: span.clone(), line: None });
+        }
         let (words, patterns): (Vec<_>, Vec<_>) =
             entries.into_iter().map(|it| it.value).partition(|it| it.is_word);
         if !patterns.is_empty() {

@@ -82,9 +82,9 @@ fn warns_of_values_that_the_node_never_reads() {
         key = '{route}' => has no source
         key = '{id}'; endpoint = '/p/{id}'; attributes.id = '7' => fills only the key
         key = '{id}'; endpoint = '/p/{id}'; keys = 'Acme' => counts in lower case
-        match.key = 'Bearer secret*' => scheme
+        match.key = ['Bearer secret*', 'secret*'] => scheme
         keys = ['a', 'basic secret'] => scheme
-        [ban]; keys = 'Bearer secret' => scheme
+        [ban]; keys = ['Bearer secret', 'secret'] => scheme
         match = { key = 'bearer_*', agent = 'Basic *' }
         [ban]; keys = 'masked-3f9c01d27be4a658' => is a mask
         match.agent = ['OneBot', 'OtherBot'] => the whole agent
@@ -240,6 +240,29 @@ fn a_limit_with_count_gets_no_advice_about_shares() {
 }
 
 #[test]
-fn warns_of_a_pattern_that_selects_only_a_scheme() {
-    assert_warnings("", "match.key = 'bearer *' => by a scheme\nmatch.key = 'Bearer secret*'");
+fn warns_of_an_entry_that_may_have_a_scheme() {
+    let table = "match.key = 'bearer *' => if that is a scheme
+        keys = 'Token secret' => if that is a scheme
+        [ban]; keys = 'Basic secret' => if that is a scheme
+        keys = ['Bearer secret', 'secret', 'Ann Smith']
+        key = '{tenant}'; keys = ['Bearer secret', 'Token secret']";
+    assert_warnings("", table);
+}
+
+#[test]
+fn an_entry_with_a_scheme_is_an_error_except_in_the_limits_that_a_node_has_written() {
+    for settings in [
+        "keys = ['a', 'Bearer secret']",
+        "match.key = 'Bearer secret*'",
+        "override = [{ keys = 'Api-Key secret-of-16-bytes', deny = true }]",
+        "count = { status = 401, keys = 'Bearer secret' }",
+        "[allow]; keys = 'Bearer secret'",
+        "[allow]; keys = 'secret'; [ban]; keys = 'Bearer secret'",
+    ] {
+        let text = limits(settings);
+        let (line, message) = only_error(&text);
+        assert!(line == Some(text.lines().count()) && message.contains("write only KEY"), "{text}");
+        assert!(!refused(&text).to_string().contains("secret"), "{text}");
+        parse_written(&text, Path::new("c"), &node("a")).unwrap();
+    }
 }

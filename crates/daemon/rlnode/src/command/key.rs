@@ -359,6 +359,7 @@ impl ScopedBucketArgs {
         let operator = node.target.operator()?;
         let mut buckets = selected.select(&operator, self.limit, all, notes)?;
         refuse(&buckets)?;
+        notes.extend(buckets.body.get("key").and_then(|key| key_notes::of_scheme(key.as_str()?)));
         buckets.body.extend(buckets.limit.take().map(|name| ("limit_name".into(), name.into())));
         buckets.body.extend(more);
         let path = format!("/v1/keys/{route}");

@@ -47,12 +47,13 @@ pub(super) fn of_refund(before: &Value, after: &Value) -> Option<String> {
     })
 }
 
-/// Warns if the `key` of a ban or its end is an address, and names each limit that a ban misses.
+/// Warns if the `key` of a ban or its end is an address or may have a scheme, and names each limit that a ban misses.
 pub(super) fn of_ban(route: &str, key: &str, answer: &Value) -> Vec<String> {
     let network = key.parse::<Network>().ok().filter(|_| route == "ban" || answer["changed"] == 0);
     let mut notes = Vec::from_iter(network.map(|network| {
         format!("this covers only checks whose key is that text; for the attribute `ip`, give --ip {network}")
     }));
+    notes.extend(of_scheme(key).filter(|_| route == "ban"));
     let missed = LeftOutJson::deserialize(answer).unwrap_or_default();
     notes.extend(missed.by_attribute.iter().filter_map(|rule| {
         let name = escaped(&rule.limit_name);
@@ -68,6 +69,10 @@ pub(super) fn of_ban(route: &str, key: &str, answer: &Value) -> Vec<String> {
         format!("the ban also misses {} by an attribute", count(more, "further limit"))
     }));
     notes
+}
+
+pub(super) fn of_scheme(key: &str) -> Option<String> {
+    config::short_scheme(key).map(|doubt| format!("this key {doubt}"))
 }
 
 /// Warns if the attribute `ip` of a command is a network, as `rlnode top` shows it.

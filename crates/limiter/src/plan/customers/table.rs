@@ -401,6 +401,9 @@ pub enum CustomerError {
     /// The key is empty, or longer than 1,024 bytes.
     #[error("the key is not 1 to {CUSTOMER_KEY_BYTES_MAX} bytes; correct the row")]
     KeyLength,
+    /// A row has a key such as `Bearer KEY`, and no row has `KEY`.
+    #[error("a row {}", crate::model::LONE_SCHEME)]
+    Scheme,
     /// An earlier row gives the same bucket another plan.
     #[error("an earlier row gives this key another quota; drop one")]
     Conflict {

@@ -147,10 +147,8 @@ pub(super) fn address_of(request: &Request<'_>) -> Option<IpAddr> {
 #[derive(Clone, Debug)]
 pub(crate) struct ListedKeys {
     pub(crate) template: KeyTemplate,
-    /// Normalised and sorted. They include `KEY` for an entry `Bearer KEY`.
+    /// Normalised and sorted.
     pub(crate) values: Arc<[Vec<u8>]>,
-    /// Only those that the selector has. Of two overrides that share no other key, the first decides.
-    pub(crate) written: Arc<[Vec<u8>]>,
 }
 
 impl ListedKeys {
@@ -160,9 +158,9 @@ impl ListedKeys {
         })
     }
 
-    /// Whether some key is written in both.
+    /// Whether some key is in both.
     pub(crate) fn overlaps(&self, other: &Self) -> bool {
-        self.written.iter().any(|value| other.written.binary_search(value).is_ok())
+        self.values.iter().any(|value| other.values.binary_search(value).is_ok())
     }
 }
 

@@ -10,8 +10,8 @@ use super::pattern::InvalidPattern;
 use super::wildcard::{Wildcard, WildcardIndex};
 use super::words::WordIndex;
 use crate::model::{
-    ATTRIBUTE_NAME_BYTES_MAX, MatchEntry, PATTERN_BYTES_MAX, PATTERNS_MAX, Request, Selector,
-    bare_pattern, ip,
+    ATTRIBUTE_NAME_BYTES_MAX, LONE_SCHEME, MatchEntry, PATTERN_BYTES_MAX, PATTERNS_MAX, Request,
+    Selector, bare_pattern, ip, lone_schemes,
 };
 
 /// The number of a list of patterns for one name.
@@ -89,16 +89,12 @@ struct ListedEntry {
 
 impl ValueLists {
     /// Compiles the conditions that `selector` puts on values.
-    pub(crate) fn compile<'s>(
-        &mut self,
-        selector: &'s Selector,
-    ) -> Result<Vec<ValueCondition>, String> {
+    pub(crate) fn compile(&mut self, selector: &Selector) -> Result<Vec<ValueCondition>, String> {
         let mut tests = Vec::new();
-        for (name, mut patterns) in selector.match_lists() {
-            if name == Selector::KEY {
-                let bare =
-                    |it: &MatchEntry<'s>| Some(MatchEntry { text: bare_pattern(it.text)?, ..*it });
-                patterns.extend(Vec::from_iter(patterns.iter().filter_map(bare)));
+        for (name, patterns) in selector.match_lists() {
+            let texts = Vec::from_iter(patterns.iter().map(|it| it.text));
+            if name == Selector::KEY && !lone_schemes(&texts, bare_pattern).is_empty() {
+                return Err(format!("a pattern for the key {LONE_SCHEME}"));
             }
             tests.push((name, Test::Matches(self.add(name, &patterns)?)));
         }

@@ -194,7 +194,7 @@ impl Findings {
             );
         }
         for problem in &health.skipped_rows {
-            let remedy = "no reload succeeds until the table is correct; `rlnode validate FILE --node NAME` shows more";
+            let remedy = "no reload succeeds until that file is correct; `rlnode validate FILE --node NAME` shows more";
             self.add(SKIPPED_ROWS, name, problem, remedy);
         }
         if let Some(error) = &health.reload_error {
