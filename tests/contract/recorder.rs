@@ -6,6 +6,7 @@
 mod bench;
 mod plan;
 mod sampling;
+mod stop;
 mod tap;
 mod usage;
 mod voters;

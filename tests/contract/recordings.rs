@@ -12,6 +12,7 @@ mod played_peer;
 mod restarts;
 pub(crate) mod scenario;
 pub(crate) mod site;
+mod stops;
 pub(crate) mod transcript;
 pub(crate) mod voter_files;
 mod voters;

@@ -1,4 +1,4 @@
-//! The usage, the history and the owed takes of a handover, as release 0.8.0 reads them.
+//! The usage, the history and the owed takes of a handover, as release 0.9.0 reads them.
 //!
 //! Each record becomes a line without its times, so that equal usage gives equal lines. A reader
 //! panics where that release refuses the bytes.
@@ -65,14 +65,6 @@ impl Records {
                 2 => list.varints(4).split_off(1),
                 3 => vec![self.read_log(&name, &mut list)],
                 _ => panic!("release 0.2.0 refuses the kind of bucket {kind}"),
-            };
-            // Releases up to 0.8.0 add less than a minute to the start of a billing period, and may stretch
-            // it. They take a plain period with the same end for their own.
-            let pair = match pair[..] {
-                [start_ms, length_ms] if *kind == 2 && length_ms >= 27 * 86_400_000 => {
-                    &vec![start_ms - start_ms % 60_000 + length_ms]
-                }
-                _ => pair,
             };
             self.0.insert(name, format!("kind {kind} {pair:?} {parameters:?}, units {units:?}"));
         }

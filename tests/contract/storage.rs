@@ -14,7 +14,7 @@ use crate::promise::{Promises, folder, text};
 use crate::{metrics, redis};
 
 /// The bytes of a frame before its payload.
-const HEAD_BYTES: usize = 80;
+pub(crate) const HEAD_BYTES: usize = 80;
 
 #[test]
 fn a_journal_of_format_1_is_read_completely() {
@@ -118,7 +118,7 @@ fn past_denials_of_format_1_are_found() {
 }
 
 /// Makes the last frame of a file `denials` look as if an unknown boot had just written it.
-fn date_last_commit(file: &mut [u8]) {
+pub(crate) fn date_last_commit(file: &mut [u8]) {
     let end_of = |at: usize| {
         at + 8 + u32::from_le_bytes(*file[at..].first_chunk().expect("a length")) as usize
     };

@@ -15,10 +15,10 @@ use crate::frames::{hex_of, open_session};
 use crate::handover::{Recorded, begin_restart, take_over};
 use crate::node::{SHOP_TOKEN, write_private};
 use crate::recordings::site::{NAMES, Site, copy_folder};
-use crate::recordings::transcript::{LEAVE, MERGE, QUERY, RECEIPTS};
+use crate::recordings::transcript::{LEAVE, LIFETIMES, MERGE, QUERY, RECEIPTS, STAMP};
 
 /// In this time, a node sends and stores its usage, and the scenario's short reservation expires.
-const SETTLING: Duration = Duration::from_secs(2);
+pub(super) const SETTLING: Duration = Duration::from_secs(2);
 /// The step of a merge that has remembered usage.
 const REMEMBERED: u8 = 7;
 
@@ -66,6 +66,7 @@ fn batches() {
         });
     }
     record_link(&recorder, &tap, nodes);
+    assert!(tap.lines().iter().any(|it| it.frame.kind() == STAMP), "the members send stamps");
 }
 
 #[test]
@@ -157,6 +158,26 @@ fn fetch() {
     recorder.write("link.txt", tap.link(["a", "b"]));
 }
 
+/// The member `a` lets the usage of `b` expire under its shorter quota, and so gets it from `b` again.
+#[test]
+#[ignore = "records a release: see tests/contract/README.md"]
+fn quotas() {
+    let recorder = Recorder::new("quotas");
+    let site = Site::behind_fronts(&recorder.release, "quotas.toml", &["b"]);
+    let tap = Tap::start(&site);
+    let b = spawn_released(&site, "b").await_ready();
+    let a = site.spawn_with_short_quota(released(&[])).await_ready();
+    await_reachable(&a, 2);
+    pause(SETTLING);
+    spend_one(&b);
+    pause(SETTLING);
+    let lines = tap.link(["a", "b"]);
+    assert!(lines.iter().any(|it| it.from == "a" && it.frame.kind() == LIFETIMES));
+    recorder.write("link.txt", lines);
+    site.reload_with_shared_file(&a);
+    await_left(&a, "other", 99);
+}
+
 fn spend_one(node: &Node) {
     let body = br#"{"key": "other", "endpoint": "token"}"#;
     assert_eq!(node.connection().request("POST", "/v1/check", &[], body).json()["allowed"], true);
@@ -178,9 +199,14 @@ fn spend_apart(recorder: &Recorder, node: &Node, other_side: &Node) {
     pause(SETTLING);
 }
 
+/// Leaves out the folder's other files, which [`super::stop`] records.
 fn record_journal(recorder: &Recorder, site: &Site, name: &str) {
     let folder = format!("{name}.usage");
-    copy_folder(&site.path(&folder), &recorder.folder.join(&folder), <[u8]>::to_vec);
+    for copy in copy_folder(&site.path(&folder), &recorder.folder.join(&folder), <[u8]>::to_vec) {
+        if copy.ends_with("seal") || copy.ends_with("denials") {
+            std::fs::remove_file(copy).expect("our own copy");
+        }
+    }
 }
 
 /// Writes the lines that `handover/messages.txt` explains.

@@ -12,7 +12,7 @@ use super::Release;
 use super::played_peer::{PlayedPeer, Query};
 use super::scenario::await_answers;
 use super::site::Site;
-use super::transcript::{self, LEAVE, LOAD, Line, MERGE, RECEIPTS, REFUSED};
+use super::transcript::{self, LEAVE, LIFETIMES, LOAD, Line, MERGE, RECEIPTS, REFUSED};
 use crate::frames::{assert_goaway, hex_of, open_session};
 use crate::node::spawn;
 use crate::pattern;
@@ -69,6 +69,27 @@ fn a_member_fetches_the_usage_of_a_gained_limit_from_a_released_one() {
     await_left(&node, "other", 99);
 }
 
+/// The batch of `b` lasts for 10 ms under the quota of `a`. Only the answer to `a` has the usage for longer.
+#[test]
+fn a_member_with_a_shorter_quota_gets_the_lasting_usage_from_a_released_one() {
+    let release = Release::latest();
+    let _promises = release.promises(LOSS);
+    let site = Site::cluster(&release, "quotas.toml", &["b"]);
+    let lines = transcript::read(&release.text("quotas/link.txt"));
+    let is_own = |it: &Line| it.from == "a" && it.frame.kind() == LIFETIMES;
+    let own = lines.iter().position(is_own).expect("`a` sends lifetimes");
+    let peer = PlayedPeer::start(&site, &lines);
+    let node = site.spawn_with_short_quota(rlnode(&[]));
+    peer.play(&lines[..own]);
+    let node = node.await_ready();
+    assert_eq!(peer.receive(LIFETIMES, &[]).0, lines[own].frame.0);
+    await_left(&node, "other", 100);
+
+    peer.play(&lines[own..]);
+    site.reload_with_shared_file(&node);
+    await_left(&node, "other", 99);
+}
+
 /// The recording ends with the report of an overloaded `b`.
 #[test]
 fn a_member_samples_when_a_released_one_is_overloaded() {
@@ -87,9 +108,9 @@ fn a_member_samples_when_a_released_one_is_overloaded() {
 }
 
 #[test]
-fn a_member_refuses_one_of_0_7_0_and_says_how_to_upgrade() {
+fn a_member_refuses_one_of_0_8_0_and_says_how_to_upgrade() {
     let site = Site::cluster(&Release::latest(), "node.toml", &["b"]);
-    let lines = transcript::read(&text("peers/handshake_0.7.0.txt"));
+    let lines = transcript::read(&text("peers/handshake_0.8.0.txt"));
     let peer = PlayedPeer::start(&site, &lines);
     let node = spawn(&site.folder, "a");
     peer.play(&lines);
@@ -175,7 +196,8 @@ fn check_replies(lines: &[Line], peer: &PlayedPeer, promises: &mut Promises) {
 fn every_recorded_frame_is_written_as_it_was_read() {
     let release = Release::latest();
     let mut promises = release.promises(LOSS);
-    let links = ["batches", "snapshot", "partition", "voters", "doubts", "fetch", "sampling"];
+    let links =
+        ["batches", "snapshot", "partition", "voters", "doubts", "fetch", "quotas", "sampling"];
     let links = links.map(|it| format!("{it}/link.txt"));
     let others = ["voters/founding.txt", "partition/receipts.txt"];
     for file in links.iter().map(String::as_str).chain(others) {
@@ -193,7 +215,7 @@ fn every_recorded_frame_is_written_as_it_was_read() {
     promises.assert_kept();
 }
 
-/// Encodes a frame with usage, receipts, a resync, a load or a message of the voters. The vectors pin the other frames.
+/// Encodes a frame with usage, receipts, a resync, a load, a stamp, lifetimes or a message of the voters. The vectors pin the other frames.
 fn rewritten(frame: PeerFrame<'_>) -> Option<Vec<u8>> {
     /// No recorded age reaches back to the start of this clock.
     const NOW_NS: u64 = 1_000_000_000_000_000_000;
@@ -218,6 +240,10 @@ fn rewritten(frame: PeerFrame<'_>) -> Option<Vec<u8>> {
         PeerFrame::Receipts(frame) => peer::write_receipts(&mut out, frame.next, frame.receipts()),
         PeerFrame::Resync(resync) => peer::write_resync(&mut out, resync),
         PeerFrame::Load(report) => peer::write_load(&mut out, report),
+        PeerFrame::Stamp { ns } => peer::write_stamp(&mut out, ns),
+        PeerFrame::Lifetimes(lifetimes) => {
+            peer::write_lifetimes(&mut out, &lifetimes);
+        }
         PeerFrame::Exact(bytes) => {
             let mut message = Vec::new();
             write_message(&mut message, &read_message(bytes).expect("a message of the voters"));

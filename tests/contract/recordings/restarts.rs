@@ -151,9 +151,6 @@ fn a_voter_hands_what_it_owes_over_to_a_released_one() {
     let release = Release::latest();
     let mut promises = release.promises(handover::LOSS);
     let site = Site::cluster(&release, "voter.toml", &["a"]);
-    // The recorded voter stored nothing, by the default of 0.8.0, so its offer names no folder.
-    let file = std::fs::read_to_string(site.path("cluster.toml")).unwrap();
-    std::fs::write(site.path("cluster.toml"), format!("storage = false\n{file}")).unwrap();
     let messages = handover_of(&release, &site, "owed", "a");
     let (mut a, _) = hand_over(&site.folder, "a", &messages);
     hand_back(&mut a, &messages, &mut promises);

@@ -28,6 +28,10 @@ pub(crate) struct Scenario {
     #[serde(default)]
     pub(super) standalone_checks: Vec<Call>,
     #[serde(default)]
+    pub(crate) stop: Vec<Call>,
+    #[serde(default)]
+    pub(super) stop_checks: Vec<Call>,
+    #[serde(default)]
     pub(crate) owed: Vec<Call>,
     #[serde(default)]
     pub(super) owed_checks: Vec<Call>,

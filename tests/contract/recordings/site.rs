@@ -44,7 +44,12 @@ pub(crate) struct Site {
 impl Site {
     /// Prepares a node that is no member.
     pub(crate) fn standalone(release: &Release) -> Self {
-        let folder = folder_with(&release.text("node.toml"));
+        Self::alone(release, "node.toml")
+    }
+
+    /// The same with another `file` of the release.
+    pub(crate) fn alone(release: &Release, file: &str) -> Self {
+        let folder = folder_with(&release.text(file));
         for file in ["customers.csv", "billing.csv", "networks.txt"] {
             if release.path(file).exists() {
                 write_private(&folder.path().join(file), &release.text(file));
@@ -98,6 +103,12 @@ impl Site {
     pub(crate) fn spawn_without_gained(&self, command: Command) -> Node {
         let file = fs::read_to_string(self.path("cluster.toml")).expect("our own file");
         self.spawn_with_own_file(&file.replace("gained", "former"), command)
+    }
+
+    /// Starts the member `a` by `command`, with a shorter quota than `quotas.toml` has.
+    pub(crate) fn spawn_with_short_quota(&self, command: Command) -> Node {
+        let file = fs::read_to_string(self.path("cluster.toml")).expect("our own file");
+        self.spawn_with_own_file(&file.replace("1/d", "100/s"), command)
     }
 
     /// Gives the member `a` the file of the others.
