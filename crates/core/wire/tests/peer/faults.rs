@@ -237,7 +237,7 @@ fn refusals_round_trip_and_each_has_a_word() {
     for number in 0..=u8::MAX {
         let refusal = RefusalReason::from_u8(number);
         assert_eq!(refusal.to_u8(), number);
-        assert_eq!(matches!(refusal, RefusalReason::Unknown(_)), !(1..=11).contains(&number));
+        assert_eq!(matches!(refusal, RefusalReason::Unknown(_)), !(1..=10).contains(&number));
         assert_eq!(refusal.as_str() == "unknown", matches!(refusal, RefusalReason::Unknown(_)));
     }
     let words: std::collections::BTreeSet<_> = RefusalReason::ALL.map(RefusalReason::as_str).into();
