@@ -58,7 +58,7 @@ readonly GATE=(timeout --kill-after=30s 60m scripts/gate)
 
 export CARGO_TERM_COLOR=never
 # CI compiles and lints beside the tests, so it has no idle time for more of them.
-export RUST_TEST_THREADS=4
+export RUST_TEST_THREADS=6
 # A test that lacks root or a program then fails, instead of printing a notice.
 export RLNODE_TEST_ALL=1
 export DEBIAN_FRONTEND=noninteractive

@@ -65,6 +65,8 @@ impl HeaderTimeout {
 mod tests {
     use std::sync::Arc;
 
+    use axum::Router;
+    use axum::routing::get;
     use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
     use tokio::time::{Instant, sleep, timeout};
 
@@ -91,7 +93,8 @@ mod tests {
         let (_stop, shutdown) = Stop::new();
         // Virtual time cannot overtake a connection in memory.
         let (io, mut pipe) = duplex(PIPE_BYTES);
-        let service = HttpService::new(Arc::clone(&node), |_| axum::Router::new());
+        let long_page = |_: &_| Router::new().route("/long", get(async || "x".repeat(1 << 16)));
+        let service = HttpService::new(Arc::clone(&node), long_page);
         let state = ConnectionState::default();
         let opened = virtual_now();
         tokio::spawn(serve_connection(io, Transport::Tcp, state, service, shutdown, virtual_ns));
@@ -140,7 +143,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_wait_starts_when_a_slow_reader_has_its_response() {
         let closed = timed_out(async |pipe| {
-            send_after(pipe, 0, "GET /v1/openapi.json HTTP/1.1\r\nHost: x\r\n\r\n").await;
+            send_after(pipe, 0, "GET /long HTTP/1.1\r\nHost: x\r\n\r\n").await;
             for _ in 0..3 {
                 sleep(Duration::from_secs(25)).await;
                 pipe.read_exact(&mut [0; PIPE_BYTES]).await.expect("the response is long");
