@@ -50,7 +50,7 @@ pub use crate::plan::{PATH_IGNORES, ROUTE_FIELD, endpoint_fills, most_lenient, s
 // The keys that the node and the middleware must agree on.
 pub use crate::model::{
     LONE_SCHEME, NO_KEY, SCHEMES, UNIX_PEER_PREFIX, bare_key, bare_pattern, credentials,
-    lone_schemes,
+    has_short_scheme, lone_schemes,
 };
 
 // Replicating and storing usage.

@@ -154,8 +154,7 @@ impl RealHost {
         self.read("/v1/status")
     }
 
-    /// Returns by how much the member's sync round exceeds its interval. Releases before 0.6.0 do
-    /// not report that, and count as on time.
+    /// Returns by how much the member's sync round exceeds its interval.
     ///
     /// # Errors
     /// Fails if the member does not answer.
@@ -164,7 +163,7 @@ impl RealHost {
         Ok(status["cluster"]["behind_ms"].as_u64().unwrap_or(0))
     }
 
-    /// Returns the weight of the member's samples. Releases before 0.8.0 take none.
+    /// Returns the weight of the member's samples.
     ///
     /// # Errors
     /// Fails if the member does not answer.

@@ -9,7 +9,8 @@ use std::net::IpAddr;
 
 use compact::SortedMap;
 use limiter::internals::{
-    Lists, ROUTE_FIELD, SCHEMES, bare_pattern, caller_network, forwarded_addresses, unknown_variant,
+    Lists, ROUTE_FIELD, SCHEMES, caller_network, forwarded_addresses, has_short_scheme,
+    unknown_variant,
 };
 use limiter::{Limit, Network, Plan, Request, Selector, Subject};
 use wire::forwarded::{RequestReader, Source};
@@ -303,9 +304,7 @@ fn network_address(key: &str) -> Option<IpAddr> {
 
 /// Doubts a key or pattern such as `Token abc` or `Bearer *`. Unlike `Bearer abc`, it is no error.
 pub fn short_scheme(key: &str) -> Option<&'static str> {
-    let (word, _) = key.split_once(' ')?;
-    let is_scheme = SCHEMES.iter().any(|it| word.eq_ignore_ascii_case(it));
-    (is_scheme && bare_pattern(key.as_bytes()).is_none()).then_some(SHORT_SCHEME)
+    has_short_scheme(key.as_bytes()).then_some(SHORT_SCHEME)
 }
 
 fn has_wildcard(text: &str) -> bool {

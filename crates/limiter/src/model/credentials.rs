@@ -13,7 +13,8 @@ pub const SCHEMES: [&str; 6] = ["Bearer", "Basic", "Digest", "Token", "ApiKey", 
 pub(crate) const BEARER: &[u8] = b"Bearer ";
 /// Ends the error about an entry that [`lone_schemes`] has found. Logs would hide words in backticks.
 pub const LONE_SCHEME: &str = "begins with a scheme, as in Bearer KEY, and so does not match KEY; \
-                               write only KEY, or list both if clients send the whole text";
+                               write only KEY, or list both if clients send the whole text. \
+                               KEY counts afresh, unless you carry its usage over as the changelog says";
 /// Except after `Bearer`, only a single word of this length is a credential. `Token Labs` has none.
 const CREDENTIAL_BYTES_MIN: usize = 16;
 const BASE64_DIGITS: &[u8; 64] =
@@ -39,8 +40,25 @@ pub fn credentials(value: &[u8]) -> SmallVec<[Cow<'_, [u8]>; 2]> {
 /// The key that the header gives, if `entry` is a whole value such as `Bearer KEY`.
 pub fn bare_key(entry: &[u8]) -> Option<Vec<u8>> {
     bare_pattern(entry)?;
-    Some(credentials(entry).swap_remove(0).into_owned())
-        .filter(|key| !key.is_empty() && key != NO_KEY)
+    first_credential(entry)
+}
+
+/// The key that a ban or key override of `stored` reaches too. Release 0.9.0 has stored some with a
+/// [short scheme](has_short_scheme), and they keep their effect.
+pub(crate) fn also_reached_key(stored: &[u8]) -> Option<Vec<u8>> {
+    if has_short_scheme(stored) { first_credential(stored) } else { bare_key(stored) }
+}
+
+/// Whether `key` is like `Token abc`, which may have a scheme or be a name.
+pub fn has_short_scheme(key: &[u8]) -> bool {
+    let (word, rest) = split_scheme(key);
+    let is_scheme = SCHEMES.iter().any(|it| word.eq_ignore_ascii_case(it.as_bytes()));
+    is_scheme && !rest.is_empty() && bare_pattern(key).is_none()
+}
+
+fn first_credential(value: &[u8]) -> Option<Vec<u8>> {
+    let key = credentials(value).swap_remove(0).into_owned();
+    (!key.is_empty() && key != NO_KEY).then_some(key)
 }
 
 /// Like [`bare_key`], for a pattern. `Bearer *` has none, because `*` would match every caller.

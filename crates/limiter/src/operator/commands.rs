@@ -13,7 +13,7 @@ use super::command::{
 };
 use super::quota::set_quota;
 use crate::model::{
-    BEARER, BucketId, NO_KEY, OPERATION_NS_MAX, OPERATIONS_MAX, OperationError, bare_key,
+    BucketId, NO_KEY, OPERATION_NS_MAX, OPERATIONS_MAX, OperationError, SCHEMES, also_reached_key,
 };
 use crate::plan::{Bans, Plan};
 use crate::state::LimiterState;
@@ -367,15 +367,17 @@ fn restore_scheme(state: &LimiterState, command: &mut OperatorCommand) {
     };
     let plan = state.plan();
     let Some(rule) = plan.rule_by_id(id).filter(|rule| rule.template.is_key()) else { return };
-    let entry = [BEARER, key].concat();
-    if state.hasher.hash_listed(id, &rule.template, &entry) == hash {
+    let entries = SCHEMES.map(|scheme| [scheme.as_bytes(), b" ", key].concat());
+    let is_its_bucket =
+        |entry: &Vec<u8>| state.hasher.hash_listed(id, &rule.template, entry) == hash;
+    if let Some(entry) = entries.into_iter().find(is_its_bucket) {
         *key = state.hasher.digester().name(&entry).into_owned();
     }
 }
 
 /// The bucket of `KEY` in the rule `id`, if `key` is like `Bearer KEY` and the rule counts by it alone.
 fn follower_of(state: &LimiterState, id: u64, key: &[u8]) -> Option<CommandTarget> {
-    let key = bare_key(key)?;
+    let key = also_reached_key(key)?;
     let plan = state.plan();
     let rule = plan.rule_by_id(id).filter(|rule| rule.template.is_key())?;
     let hash = state.hasher.hash_listed(id, &rule.template, &key);

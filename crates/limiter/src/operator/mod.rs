@@ -7,7 +7,8 @@ mod grant;
 mod quota;
 
 use crate::model::{
-    BucketId, KEY_FIELD, Operated, Operation, OperationError, Request, Subject, bare_key,
+    BucketId, KEY_FIELD, Operated, Operation, OperationError, Request, Subject, also_reached_key,
+    has_short_scheme,
 };
 use crate::plan::Matched;
 use crate::state::LimiterState;
@@ -72,7 +73,7 @@ fn ban_of(
     let request = Request::check(b"", key);
     request.validate().map_err(OperationError::Request)?;
     // A reload may have changed whether keys are secret, so an active ban can have either form.
-    if state.plan().is_secret(KEY_FIELD) || state.has_masked_bans() {
+    if state.plan().is_secret(KEY_FIELD) || state.has_masked_bans() || has_short_scheme(key) {
         let digester = state.hasher.digester();
         let mask = digester.mask(key);
         let is_same =
@@ -87,13 +88,14 @@ fn ban_of(
 /// Whether `ban` is that of `Bearer KEY` or the like, and so applies to the `subject` `KEY` too.
 fn has_scheme_before(ban: &Banned, subject: &Subject) -> bool {
     let (Subject::Key(banned), Subject::Key(key)) = (&ban.subject, subject) else { return false };
-    bare_key(banned).is_some_and(|bare| bare == *key)
+    also_reached_key(banned).is_some_and(|bare| bare == *key)
 }
 
 /// What a ban or key override keeps of the key, and tells the peers.
 fn stored_key(state: &LimiterState, request: &Request<'_>) -> Vec<u8> {
     let digester = state.hasher.digester();
-    if state.plan().has_secret_key(request) {
+    // As a mask, `Digest Weekly` does not reach `Weekly`, on this release or on 0.9.0.
+    if state.plan().has_secret_key(request) || has_short_scheme(request.key) {
         digester.mask(request.key).into_owned()
     } else {
         digester.name(request.key).into_owned()

@@ -8,7 +8,7 @@ use super::long::Digester;
 use super::secrets::is_mask;
 use crate::model::{
     BEARER, Lists, NetworkMap, OPERATION_KEY_BYTES_MAX, Reason, Request, Subject, Verdict, Wait,
-    bare_key, ip,
+    also_reached_key, ip,
 };
 
 /// A map from keys and networks to values.
@@ -121,7 +121,8 @@ impl Bans {
             subjects.insert(subject, until_ns);
         }
         // A stored ban of `Bearer KEY` must stop `KEY`, and nobody can be asked to rewrite it.
-        let bare = subjects.keys.iter().filter_map(|(key, until)| Some((bare_key(key)?, *until)));
+        let bare =
+            subjects.keys.iter().filter_map(|(key, until)| Some((also_reached_key(key)?, *until)));
         for (key, until_ns) in Vec::from_iter(bare) {
             let longest = subjects.keys.entry(key).or_insert(until_ns);
             *longest = longest.zip(until_ns).map(|(one, other)| one.max(other));

@@ -1,6 +1,6 @@
 //! Entries such as `Bearer KEY`, which need `KEY` beside them unless they are an operator's commands.
 
-use limiter::internals::Lists;
+use limiter::internals::{CommandTarget, Lists};
 use limiter::{
     CustomerError, CustomerPlan, CustomerTable, Limit, Limiter, Operation, Plan, Quota, Request,
     Selector, Subject, Unmatched,
@@ -80,10 +80,36 @@ fn an_entry_with_a_scheme_is_refused_without_its_bare_key() {
     assert!(with_rows(&["Api-Key 0123456789abcde"]).is_ok());
 }
 
+/// Release 0.9.0 stored such a ban as it was written. A new one has a mask, and reaches only its text.
+#[test]
+fn a_stored_ban_with_a_short_scheme_keeps_its_effect_until_an_unban() {
+    for (whole, bare) in [("Token abc123", "abc123"), ("basic dXNlcjpwdw==", "dXNlcjpwdw==")] {
+        let former = start(plan());
+        former.operate(START, &Operation::Ban { subject: key(whole), for_ns: None }).unwrap();
+        assert_eq!(served(&former, [bare, whole]), [3, 0]);
+        let (mut stored, _) = former.commands_since(START, 0, 1);
+        stored[0].target = CommandTarget::Ban(key(whole));
+
+        let limiter = start(plan());
+        limiter.merge_commands(START, stored);
+        assert_eq!(served(&limiter, [bare, whole]), [0, 0]);
+        for limiter in [former, limiter] {
+            limiter.operate(START, &Operation::Unban { subject: key(whole) }).unwrap();
+            assert_eq!(served(&limiter, [whole]), [3]);
+        }
+    }
+}
+
 /// Beside a row `Bearer ann`, release 0.9.0 stored an override of `ann` for the bucket of that row.
 #[test]
 fn an_override_that_was_stored_for_the_bucket_of_a_row_keeps_its_effect() {
-    let request = Request::check(b"", b"Bearer ann");
+    for row in ["Bearer ann", "ApiKey ann"] {
+        assert_override_of_row_keeps_its_effect(row);
+    }
+}
+
+fn assert_override_of_row_keeps_its_effect(row: &str) {
+    let request = Request::check(b"", row.as_bytes());
     let former = start(plan());
     let deny = Operation::Override {
         request: request.clone(),

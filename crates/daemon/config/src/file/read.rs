@@ -99,7 +99,7 @@ pub(super) fn with_tables(
     content_of: &mut dyn FnMut(&Path) -> Result<Vec<u8>, ConfigErrors>,
 ) -> Result<Config, ConfigErrors> {
     if let (BadRows::Refuse, Some(fault)) = (bad_rows, config.live.skipped_rows.first()) {
-        return Err(ConfigErrors::about_file(Path::new("a list"), fault));
+        return Err(ConfigErrors::about_file(Path::new("in a list"), fault));
     }
     for (index, settings) in config.limit_settings.iter().enumerate() {
         let Some(source) = &settings.customers else { continue };
