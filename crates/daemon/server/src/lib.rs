@@ -2,7 +2,7 @@
 #![doc = include_str!("../README.md")]
 //!
 //! The crate `serving` has the node and its listeners, and `config` reads the settings. No check runs
-//! through this crate, so it is optimised for size, which compiles much faster.
+//! through this crate, so it is optimised for size, which compiles faster.
 //!
 //! Each module imports only those below it:
 //!

@@ -95,11 +95,6 @@ impl<'m, K, V> OccupiedEntry<'m, K, V> {
 
     /// Removes the entry, and returns its value.
     pub fn remove(self) -> V {
-        self.remove_entry().1
-    }
-
-    /// Removes and returns the entry.
-    pub fn remove_entry(self) -> (K, V) {
-        self.map.remove_at(self.place)
+        self.map.remove_at(self.place).1
     }
 }

@@ -73,11 +73,6 @@ impl<K, V> SortedMap<K, V> {
         self.iter().next()
     }
 
-    /// The entry with the greatest key.
-    pub fn last_key_value(&self) -> Option<(&K, &V)> {
-        self.iter().next_back()
-    }
-
     /// The entry with the least key, to change or remove it.
     pub fn first_entry(&mut self) -> Option<OccupiedEntry<'_, K, V>> {
         if self.is_empty() { None } else { Some(OccupiedEntry { map: self, place: Place::FIRST }) }
