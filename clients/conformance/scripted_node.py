@@ -177,6 +177,8 @@ def allow(request: Request) -> list[bytes]:
     def answer(record: Record) -> bytes:
         if record.op in SETTLEMENTS:
             return settled(ttl_ms=record.ttl_ms)
+        if record.op == "forward":
+            return decision(name=record.key[:100] or "per-key", details=(), headers=())
         granted = record.minimums if record.op == "reserve" else None
         return decision(name=record.key[:100], granted=granted, details=(), headers=())
 

@@ -62,8 +62,10 @@ func (c *Client) callFrame(ctx context.Context, calls []Call, m miss) (int, miss
 			// The call is invalid, so the frame has no record for it.
 		case err != nil:
 			call.Err = err
+		case m.silence != "":
+			call.Answer, call.Err = c.answer(call.Op, &call.Request, nil, m)
 		default:
-			call.Answer, call.Err = c.answer(call.Op, &call.Request, f, index, m)
+			call.Answer, call.Err = c.answer(call.Op, &call.Request, &f.records[index], m)
 			index++
 		}
 	}

@@ -63,6 +63,10 @@ type Client struct {
 	liveness  liveness
 	sharing   sharing
 	wasCalled atomic.Bool
+	// loadedCalls counts the frames that have begun under load.
+	loadedCalls atomic.Uint64
+	// headerList is nil until a node has said which headers it reads.
+	headerList atomic.Pointer[headerList]
 	// places has an element for each call whose turn it is.
 	places chan struct{}
 	// settling has an element for each settlement in progress.
@@ -162,48 +166,57 @@ func (c *Client) Close() error {
 }
 
 func (c *Client) call(ctx context.Context, op Op, r *Request) (Answer, error) {
-	size, err := validateCheck(op, r)
+	if _, err := validateCheck(op, r); err != nil {
+		return Answer{}, err
+	}
+	f := newFrame(c.timeout)
+	defer f.free()
+	f.addCheck(op, r, c.maxWaitMicros)
+	var got record
+	m, err := c.askOne(ctx, f, op <= OpPeek, &got)
 	if err != nil {
 		return Answer{}, err
 	}
+	return c.answer(op, r, &got, m)
+}
+
+// askOne makes a call with the only record of f, and fills got if a node answers. Only a record that
+// can be repeated as a peek may travel with those of other calls.
+func (c *Client) askOne(ctx context.Context, f *frame, canPeek bool, got *record) (miss, error) {
 	if err := c.beginCall(); err != nil {
-		return Answer{}, err
+		return miss{}, err
 	}
 	defer c.endCall()
 	isSkipped, err := c.takePlace(ctx)
 	if err != nil {
-		return Answer{}, err
+		return miss{}, err
 	}
 	defer c.leavePlace()
-	if !isSkipped && c.mayShare(ctx, op) {
-		return c.callShared(ctx, op, r, size)
+	if canPeek && !isSkipped && c.mayShare(ctx) {
+		return c.askShared(ctx, f, got)
 	}
-
-	f := newFrame(c.timeout)
-	defer f.free()
-	f.addCheck(op, r, c.maxWaitMicros)
 	m, err := c.askInPlace(ctx, f, isSkipped)
-	if err != nil {
-		return Answer{}, err
+	if err == nil && m.silence == "" {
+		*got = f.records[0]
 	}
-	return c.answer(op, r, f, 0, m)
+	return m, err
 }
 
-// answer returns the result for the record at an index of a frame that ask has handled.
-func (c *Client) answer(op Op, r *Request, f *frame, index int, m miss) (Answer, error) {
+// answer returns the result of a call. It reads got only if a node has answered.
+func (c *Client) answer(op Op, r *Request, got *record, m miss) (Answer, error) {
 	if m.isOverload {
 		return overloadDenial(m.silence), nil
 	}
 	if m.silence != "" {
 		return c.fallBack(op, r, m.silence), nil
 	}
-	switch record := &f.records[index]; record.status {
+	switch got.status {
 	case 0:
-		return record.answer, nil
+		return got.answer, nil
 	case statusStarting:
 		return c.fallBack(op, r, SilenceStarting), nil
 	default:
-		return Answer{}, statusError(record.status)
+		return Answer{}, statusError(got.status)
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"rlnode/internal/forward"
 	"rlnode/internal/scripted"
 )
 
@@ -85,6 +86,10 @@ func TestACallBeyondTheBoundIsBusy(t *testing.T) {
 	wantError(t, err, ErrBusy)
 	answer, _ := client.Fallback(alice)
 	want(t, []any{answer.Allowed, answer.RetryAfter, answer.Silence}, []any{false, time.Second, SilenceOverloaded})
+	// No flood may reach the policy of a middleware.
+	client.policy = policyAllow
+	answer, _, err = client.forward(background, &alice, &forward.Request{}, nil)
+	want(t, []any{answer.Allowed, answer.Silence, err}, []any{false, SilenceOverloaded, nil})
 }
 
 func TestCloseWaitsForACallAndRefusesLaterOnes(t *testing.T) {

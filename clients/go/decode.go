@@ -5,8 +5,11 @@ import (
 	"cmp"
 	"errors"
 	"math"
+	"strings"
 	"time"
 	"unicode/utf8"
+
+	"rlnode/internal/forward"
 )
 
 // This file decodes the frames of a node. No result refers to the bytes that it came from.
@@ -25,6 +28,9 @@ type record struct {
 	granted      []int64
 	outcome      Outcome
 	unknownUnits byte
+	forwarded    forward.Reply
+	// list is nil unless the node has sent its list of headers.
+	list *headerList
 }
 
 // decodeReply appends the records of a reply. Its error is errMalformed or a frameError.
@@ -162,8 +168,13 @@ func (r *record) decode(b []byte, names *nameTable) bool {
 			return false
 		}
 	}
-	r.answer.Headers = decodeHeaders(rest)
 	r.answer.HidesQuota = r.flags&flagHidesQuota != 0
+	if r.flags&flagForwarded != 0 && r.decodeForwarded(rest) {
+		return true
+	}
+	// The answer to a check needs none of those fields. A frame knows which of its records do.
+	r.flags &^= flagForwarded
+	r.answer.Headers = decodeHeaders(rest)
 	return true
 }
 
@@ -219,6 +230,29 @@ func (r *record) decodeSettled(b []byte) bool {
 		r.unknownUnits = b[settledBytes]
 	}
 	return true
+}
+
+func (r *record) decodeForwarded(b []byte) bool {
+	if len(b) < forwardedBytes {
+		return false
+	}
+	// All fields share one allocation.
+	rest := string(b[forwardedBytes:])
+	reply := &r.forwarded
+	var names string
+	for i, field := range [...]*string{&reply.Token, &reply.Statuses, &reply.Detail, &reply.Lines, &names} {
+		size := int(le.Uint16(b[6+2*i:]))
+		if size > len(rest) {
+			return false
+		}
+		*field, rest = rest[:size], rest[size:]
+	}
+	reply.Status, reply.CountsBytes = int(le.Uint16(b)), r.flags&flagCountsBytes != 0
+	if id := le.Uint32(b[2:]); id != 0 {
+		r.list = newHeaderList(id, strings.Split(names, "\n"))
+	}
+	// A refusal must not look like a success, and a server panics at a status that is out of range.
+	return r.answer.Allowed || 400 <= reply.Status && reply.Status <= 599
 }
 
 // decodeHeaders returns no values unless b starts with both, because b may be a newer field.

@@ -8,6 +8,8 @@ import (
 	"strconv"
 	"testing"
 	"testing/iotest"
+
+	"rlnode/internal/forward"
 )
 
 func patched(frame []byte, at int, data string) []byte {
@@ -62,6 +64,17 @@ func TestAGrantOrOutcomeThatEndsEarlyIsMalformed(t *testing.T) {
 	}
 }
 
+func TestAForwardedRequestNeedsItsWholeAnswer(t *testing.T) {
+	reply := loadFrame(t, "middleware_reply.hex")
+	f := newFrame(patience)
+	f.setForwarded(&alice, &forward.Request{}, nil, waitDefault)
+	for size := range len(reply) - headerBytes {
+		f.reply = patched(reply, headerBytes, string(le.AppendUint16(nil, uint16(size))))
+		silence, _ := f.decode(new(nameTable))
+		want(t, silence, SilenceGarbled)
+	}
+}
+
 func TestDropsHeaderValuesWithALineBreak(t *testing.T) {
 	frame := bytes.Replace(loadFrame(t, "reply_headers.hex"), []byte(";r=0"), []byte("\r\na:"), 1)
 	records, err := decodeReply(nil, frame, new(nameTable))
@@ -102,7 +115,7 @@ func TestAFullNameTableStartsAgain(t *testing.T) {
 
 func FuzzDecode(f *testing.F) {
 	m := loadMeanings(f)
-	for _, v := range slices.Concat(m.Replies, m.Errors, []vector{{File: "notice.hex"}}) {
+	for _, v := range slices.Concat(m.Replies, m.Errors, []vector{{File: "notice.hex"}, {File: "middleware_reply.hex"}}) {
 		f.Add(loadFrame(f, v.File))
 	}
 	f.Fuzz(func(t *testing.T, frame []byte) {

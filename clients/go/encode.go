@@ -4,7 +4,10 @@ import (
 	"fmt"
 	"math"
 	"strconv"
+	"strings"
 	"time"
+
+	"rlnode/internal/forward"
 )
 
 // This file validates and encodes requests. It does no I/O. Each append function needs arguments
@@ -13,6 +16,13 @@ import (
 // detailsRoomBytes fits three details with the longest names, or about nine typical ones. One check
 // with details and header values then still fits in an Ethernet packet.
 const detailsRoomBytes = 3 * 177
+
+const (
+	// forwardedRoomBytes fits the whole answer to a usual forwarded request, and an Ethernet packet.
+	forwardedRoomBytes = 1400
+	// A real status of gRPC has one or two digits.
+	grpcStatusBytesMax = 64
+)
 
 // validateCheck returns the size of the record of a check.
 func validateCheck(op Op, r *Request) (int, error) {
@@ -58,10 +68,14 @@ func validateRecord(r *Request, tailBytes int) (int, error) {
 	for _, cost := range r.Costs {
 		size += costBytes + len(cost.Unit)
 	}
-	if size > recordBytesMax {
-		return 0, fmt.Errorf("%w: it needs %d bytes, but only %d fit", ErrTooLarge, size, recordBytesMax)
+	return size, validateSize(size)
+}
+
+func validateSize(recordBytes int) error {
+	if recordBytes > recordBytesMax {
+		return fmt.Errorf("%w: it needs %d bytes, but only %d fit", ErrTooLarge, recordBytes, recordBytesMax)
 	}
-	return size, nil
+	return nil
 }
 
 func validateAttributes(attributes []Attribute) error {
@@ -135,6 +149,83 @@ func appendSettlement(b []byte, s *settlement) []byte {
 	return endRecord(appendTerms(b, false, s.ttl), start)
 }
 
+// appendForwarded is valid only if the size of its result then passes validateSize.
+func appendForwarded(b []byte, r *Request, q *forward.Request, list *headerList, maxWaitMicros uint32) []byte {
+	start := len(b)
+	b = append(beginRecord(b, wireForward, r, maxWaitMicros), modeCheck)
+	if q.Reserves {
+		b[len(b)-1] = modeReserve
+	}
+	var listID uint32
+	if list != nil {
+		listID = list.id
+	}
+	b = le.AppendUint32(appendTTL(b, q.TTL), listID)
+	var mark string
+	if q.Query != "" {
+		mark = "?"
+	}
+	targetBytes := len(q.Path) + len(mark) + len(q.Query)
+	for _, n := range [...]int{len(q.Method), targetBytes, len(q.Address), len(q.Host), len(q.KeyHeader), len(q.Notes), 0} {
+		b = le.AppendUint16(b, uint16(n))
+	}
+	countAt := len(b) - 2
+	for _, text := range [...]string{q.Method, q.Path, mark, q.Query, q.Address, q.Host, q.KeyHeader} {
+		b = append(b, text...)
+	}
+	for _, note := range q.Notes {
+		b = appendString(appendString(b, note.Name), note.Value)
+	}
+	b, count := appendHeaders(b, q, list)
+	le.PutUint16(b[countAt:], uint16(count))
+	return endRecord(b, start)
+}
+
+// appendHeaders appends the lines of the listed headers and of the key's, and returns their number.
+func appendHeaders(b []byte, q *forward.Request, list *headerList) ([]byte, int) {
+	count := 0
+	for name, lines := range q.Header {
+		if list.Contains(name) || len(name) == len(q.KeyHeader) && strings.EqualFold(name, q.KeyHeader) {
+			for _, line := range lines {
+				b = appendString(appendString(b, name), line)
+			}
+			count += len(lines)
+		}
+	}
+	// The server takes Host out of the headers, but a node's file may name it.
+	if q.Host != "" && list.Contains("host") && q.Header["Host"] == nil {
+		b = appendString(appendString(b, "Host"), q.Host)
+		count++
+	}
+	return b, count
+}
+
+func appendReport(b []byte, token string, response forward.Response) []byte {
+	start := len(b)
+	b = le.AppendUint16(beginRecord(b, wireReport, &Request{}, waitDefault), uint16(response.Status))
+	b = appendString(le.AppendUint64(b, response.Bytes), token)
+	if status := response.GRPCStatus; status != "" {
+		b = appendString(b, status[:min(len(status), grpcStatusBytesMax)])
+	}
+	return endRecord(b, start)
+}
+
+func appendString(b []byte, text string) []byte {
+	return append(le.AppendUint16(b, uint16(len(text))), text...)
+}
+
+// modeOffset returns the position of the first byte after the costs of a record.
+func modeOffset(record []byte) int {
+	at := checkBytes + int(le.Uint16(record[10:])) + int(le.Uint16(record[12:]))
+	for range record[8] {
+		at += attributeBytes + int(record[at]) + int(le.Uint16(record[at+1:]))
+	}
+	for range record[9] {
+		at += costBytes + int(record[at])
+	}
+	return at
+}
+
 // beginRecord appends a record up to its costs, and leaves its length to endRecord.
 func beginRecord(b []byte, op byte, r *Request, maxWaitMicros uint32) []byte {
 	var flags byte
@@ -173,9 +264,13 @@ func appendTerms(b []byte, headers bool, ttl time.Duration) []byte {
 	if headers {
 		extra = extraHeaders
 	}
+	return appendTTL(append(b, extra), ttl)
+}
+
+func appendTTL(b []byte, ttl time.Duration) []byte {
 	// The node cuts a long time anyway.
 	ttl = min(ttl, math.MaxUint32*time.Millisecond)
-	return le.AppendUint32(append(b, extra), uint32((ttl+time.Millisecond-1)/time.Millisecond))
+	return le.AppendUint32(b, uint32((ttl+time.Millisecond-1)/time.Millisecond))
 }
 
 // appendTrailer asks for the wait that the cluster needs, if the frame has room for that.

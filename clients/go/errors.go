@@ -42,6 +42,8 @@ var statusMeanings = map[byte]string{
 	9: "the listener does not allow the operation; a refund needs the right `refund`, " +
 		"and `rlnode status` says how to give it",
 	10: "the fields of the reservation are missing or invalid",
+	11: "the fields of the forwarded request are invalid",
+	12: "the node needs other headers",
 }
 
 // refusalMeanings has the error codes with which a node refuses a hello.

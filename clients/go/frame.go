@@ -1,9 +1,10 @@
 package rlnode
 
 import (
-	"encoding/binary"
 	"sync"
 	"time"
+
+	"rlnode/internal/forward"
 )
 
 // A frame is one request with its reply. A pool keeps the buffers, the channel and the timer, so
@@ -14,7 +15,8 @@ type frame struct {
 	count   int
 	// replyBytes is the size of the longest reply that padding makes room for.
 	replyBytes int
-	// op is the operation of a frame with one reserve or settlement, and 0 for checks.
+	// op is the operation of a frame with one reserve or settlement, and otherwise 0. A forwarded
+	// request that reserves counts as a reserve.
 	op byte
 	// costCount is the number of amounts that the grant of a reserve must have.
 	costCount int
@@ -85,13 +87,32 @@ func (f *frame) setSettlement(s *settlement) {
 	f.replyBytes += answerBytesMax
 }
 
+func (f *frame) setForwarded(r *Request, q *forward.Request, list *headerList, maxWaitMicros uint32) {
+	f.request = appendForwarded(f.request, r, q, list, maxWaitMicros)
+	f.count = 1
+	f.replyBytes += forwardedRoomBytes
+	if q.Reserves {
+		f.op, f.costCount, f.isStrict = wireReserve, len(r.Costs), true
+	}
+}
+
+func (f *frame) setReport(token string, response forward.Response) {
+	f.request = appendReport(f.request, token, response)
+	f.count = 1
+	f.replyBytes += answerBytesMax
+}
+
 // turnIntoPeeks reports whether the frame had only checks and peeks. Otherwise it is unusable afterwards.
 func (f *frame) turnIntoPeeks() bool {
-	for records := f.request[headerBytes:]; len(records) > 0; records = records[binary.LittleEndian.Uint16(records):] {
-		if op := records[2]; op != wireCheck && op != wireCheck+byte(OpPeek) {
+	for records := f.request[headerBytes:]; len(records) > 0; records = records[le.Uint16(records):] {
+		switch op := records[2]; {
+		case op == wireCheck || op == wireCheck+byte(OpPeek):
+			records[2] = wireCheck + byte(OpPeek)
+		case op == wireForward && f.op != wireReserve:
+			records[modeOffset(records)] = modePeek
+		default:
 			return false
 		}
-		records[2] = wireCheck + byte(OpPeek)
 	}
 	return true
 }
@@ -123,7 +144,7 @@ func (f *frame) decode(names *nameTable) (Silence, error) {
 		}
 		return "", err
 	}
-	if err != nil || len(f.records) != f.count || !f.matches(&f.records[0]) {
+	if err != nil || len(f.records) != f.count || !f.matches(&f.records[0]) || !f.answersForwarded() {
 		return SilenceGarbled, nil
 	}
 	for i := range f.records {
@@ -144,4 +165,16 @@ func (f *frame) matches(r *record) bool {
 	default:
 		return r.flags&flagSettled != 0
 	}
+}
+
+// answersForwarded reports whether each decided request of a middleware has the fields that it needs.
+func (f *frame) answersForwarded() bool {
+	sent := f.request[headerBytes:]
+	for i := range f.records {
+		if r := &f.records[i]; sent[2] == wireForward && r.status == 0 && r.flags&flagForwarded == 0 {
+			return false
+		}
+		sent = sent[le.Uint16(sent):]
+	}
+	return true
 }

@@ -66,14 +66,19 @@ func (c *Client) askInPlace(ctx context.Context, f *frame, isSkipped bool) (miss
 		f.patienceEnd = deadline.Add(-time.Until(deadline) / 4)
 	}
 	m := miss{silence: SilenceNotAsked}
-	isLoaded := f.isStrict || c.isLoaded()
+	loadedBefore := c.loadedCalls.Load()
+	if c.isLoaded() {
+		c.loadedCalls.Add(1)
+	}
 	var err error
 	if !isSkipped {
 		// In a list, the usual time-out is what causes fail-over.
 		m.silence, err = c.attempt(ctx, f, isGuarded && len(c.routes) == 1)
 	}
 	if m.silence != "" && isGuarded {
-		m, err = c.askAgain(ctx, f, m.silence, isLoaded || c.isLoaded())
+		// A load may begin and end while this call waits.
+		isLoaded := f.isStrict || c.loadedCalls.Load() != loadedBefore || c.isLoaded()
+		m, err = c.askAgain(ctx, f, m.silence, isLoaded)
 	}
 	if m.silence != "" && !m.isOverload {
 		c.liveness.handleFallback()

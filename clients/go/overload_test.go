@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"rlnode/internal/forward"
 	"rlnode/internal/scripted"
 )
 
@@ -46,6 +47,24 @@ func TestPatienceEndsBeforeTheDeadlineAndProbesGoOn(t *testing.T) {
 	answer, err := client.Check(softDeadline{background}, alice)
 	want(t, []any{answer.Allowed, err, isOutage()}, []any{true, nil, false})
 	eventually(t, "the outage begins", isOutage)
+}
+
+func TestALoadedClientRepeatsAForwardedRequestAsAPeek(t *testing.T) {
+	node := scripted.Start(t, "unix", func(f *scripted.Frame) {
+		if first := f.Records[0]; first.Op == "forward" && first.Mode == modeCheck {
+			f.HangUp()
+		} else {
+			scripted.Allow(f)
+		}
+	})
+	client := openBusy(t, Options{}, node)
+	for range loadedCallsMin {
+		client.places <- struct{}{}
+	}
+	r := Request{Key: "k", Endpoint: "e", Attributes: []Attribute{{"a", "b"}}, Costs: []Cost{{"bytes", 7}}}
+	answer, _, err := client.forward(background, &r, &forward.Request{}, new(forward.Reply))
+	last := node.Records()[len(node.Records())-1]
+	want(t, []any{answer.Silence, err, int(last.Mode)}, []any{Silence(""), nil, modePeek})
 }
 
 func TestALookupWithoutADescriptorIsAShortage(t *testing.T) {

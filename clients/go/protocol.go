@@ -26,13 +26,21 @@ const (
 	wireCommit  = 6
 	wireRelease = 7
 	wireRenew   = 8
+	wireReport  = 10
+	wireForward = 11
 
-	flagAllowed    = 1 << 0
-	flagDetailsCut = 1 << 1 // in an answer
-	flagShadow     = 1 << 1 // in a detail
-	flagGrant      = 1 << 2
-	flagSettled    = 1 << 3
-	flagHidesQuota = 1 << 6
+	modeCheck   = 0
+	modeReserve = 2
+	modePeek    = 3
+
+	flagAllowed     = 1 << 0
+	flagDetailsCut  = 1 << 1 // in an answer
+	flagShadow      = 1 << 1 // in a detail
+	flagGrant       = 1 << 2
+	flagSettled     = 1 << 3
+	flagCountsBytes = 1 << 5
+	flagHidesQuota  = 1 << 6
+	flagForwarded   = 1 << 7
 
 	extraHeaders = 'H'
 	trailerMagic = "WAIT"
@@ -41,7 +49,10 @@ const (
 
 	errorTooShort   = 6
 	errorOverloaded = 7
-	statusStarting  = 8
+
+	statusUnsupported  = 1
+	statusStarting     = 8
+	statusOtherHeaders = 12
 )
 
 // The sizes of the fixed parts.
@@ -59,6 +70,7 @@ const (
 	detailBytes    = 48
 	grantBytes     = 21
 	settledBytes   = 5
+	forwardedBytes = 16
 )
 
 // The bounds of the protocol.

@@ -34,7 +34,7 @@ type Reservation struct {
 	TTL time.Duration
 
 	client *Client
-	// isStrict says that it comes from ReserveStrictly.
+	// isStrict says that it comes from ReserveStrictly or the middleware.
 	isStrict bool
 
 	mu sync.Mutex
@@ -60,7 +60,7 @@ func (c *Client) Reserve(ctx context.Context, request Request, options ReserveOp
 func (c *Client) ReserveStrictly(ctx context.Context, request Request, options ReserveOptions) (*Reservation, error) {
 	r, err := c.reserve(ctx, &request, &options, true)
 	if errors.Is(err, ErrBusy) {
-		return c.newReservation(&request, overloadDenial(SilenceOverloaded)), nil
+		return c.newReservation(&request, overloadDenial(SilenceOverloaded), nil, true), nil
 	}
 	return r, err
 }
@@ -69,41 +69,33 @@ func (c *Client) reserve(ctx context.Context, request *Request, options *Reserve
 	if err := validateReserve(request, options); err != nil {
 		return nil, err
 	}
-	if err := c.beginCall(); err != nil {
-		return nil, err
-	}
-	defer c.endCall()
-
 	f := newFrame(c.timeout)
 	defer f.free()
 	f.setReserve(request, options, c.maxWaitMicros)
 	f.isStrict = isStrict
-	m, err := c.ask(ctx, f)
+	var got record
+	m, err := c.askOne(ctx, f, false, &got)
 	if err != nil {
 		return nil, err
 	}
-	answer, err := c.answer(OpCheck, request, f, 0, m)
+	answer, err := c.answer(OpCheck, request, &got, m)
 	if err != nil {
 		return nil, err
 	}
+	return c.newReservation(request, answer, &got, isStrict), nil
+}
 
-	r := c.newReservation(request, answer)
-	r.isStrict = isStrict
+// newReservation reads grant only if a node has allowed the request.
+func (c *Client) newReservation(request *Request, answer Answer, grant *record, isStrict bool) *Reservation {
+	r := &Reservation{Answer: answer, client: c, isStrict: isStrict, ending: settlement{op: wireRelease}}
+	if answer.Allowed {
+		r.Granted = append(r.Granted, request.Costs...)
+	}
 	if answer.Allowed && answer.Silence == "" {
-		grant := &f.records[0]
 		r.ID, r.ending.id, r.TTL = grant.id, grant.id, grant.ttl
 		for i, amount := range grant.granted {
 			r.Granted[i].Amount = amount
 		}
-	}
-	return r, nil
-}
-
-// newReservation returns a reservation without an id.
-func (c *Client) newReservation(request *Request, answer Answer) *Reservation {
-	r := &Reservation{Answer: answer, client: c, ending: settlement{op: wireRelease}}
-	if answer.Allowed {
-		r.Granted = append(r.Granted, request.Costs...)
 	}
 	return r
 }

@@ -47,9 +47,9 @@ type sharing struct {
 }
 
 // mayShare reports whether a call that has its place should look for company.
-func (c *Client) mayShare(ctx context.Context, op Op) bool {
-	// Only checks and peeks can be asked again. Under a fixed time-out, the node sends no notices.
-	if len(c.places) < sharingCallsMin || op > OpPeek || c.isTimeoutFixed() || ctx.Err() != nil {
+func (c *Client) mayShare(ctx context.Context) bool {
+	// Under a fixed time-out, the node sends no notices.
+	if len(c.places) < sharingCallsMin || c.isTimeoutFixed() || ctx.Err() != nil {
 		return false
 	}
 	// The first frame of a client goes to the policy after one time-out, so it must have one call.
@@ -68,9 +68,9 @@ func (s *sharing) handleNotice(now time.Time) {
 	s.resumesAt.Store(&resumesAt)
 }
 
-// callShared adds a valid call to the open frame, or opens one.
-func (c *Client) callShared(ctx context.Context, op Op, r *Request, size int) (Answer, error) {
-	f, index := c.join(op, r, size)
+// askShared copies the only record of own to the open frame, or opens one.
+func (c *Client) askShared(ctx context.Context, own *frame, got *record) (miss, error) {
+	f, index := c.join(own.request[headerBytes:], own.replyBytes-headerBytes)
 	defer f.leave()
 	if index == 0 {
 		// The first call may end early, and the others still need the frame.
@@ -80,34 +80,36 @@ func (c *Client) callShared(ctx context.Context, op Op, r *Request, size int) (A
 	select {
 	case <-f.answered:
 	case <-ctx.Done():
-		return Answer{}, ctx.Err()
+		return miss{}, ctx.Err()
 	}
-	if f.err != nil {
-		return Answer{}, f.err
+	if f.err == nil && f.miss.silence == "" {
+		*got = f.records[index]
 	}
-	return c.answer(op, r, f.frame, index, f.miss)
+	return f.miss, f.err
 }
 
-// join returns the frame that has taken a call, and the index of its record.
-func (c *Client) join(op Op, r *Request, size int) (*sharedFrame, int) {
+// join returns the frame that has taken a record, and its index there.
+func (c *Client) join(encoded []byte, answerRoom int) (*sharedFrame, int) {
 	c.sharing.mu.Lock()
 	defer c.sharing.mu.Unlock()
 	f := c.sharing.open
-	if f == nil || !c.hasRoom(f, r, size) {
+	if f == nil || !c.hasRoom(f, len(encoded), answerRoom) {
 		f = &sharedFrame{frame: newFrame(c.timeout), answered: make(chan struct{})}
 		f.users.Store(1)
 		c.sharing.open = f
 	}
 	f.users.Add(1)
-	f.addCheck(op, r, c.maxWaitMicros)
+	f.request = append(f.request, encoded...)
+	f.count++
+	f.replyBytes += answerRoom
 	return f, f.count - 1
 }
 
-func (c *Client) hasRoom(f *sharedFrame, r *Request, size int) bool {
+func (c *Client) hasRoom(f *sharedFrame, size, answerRoom int) bool {
 	if f.count == sharedRecordsMax || !f.fits(size) {
 		return false
 	}
-	if max(len(f.request)+size, f.replyBytes+answerRoom(r)) <= paddedBytesMax {
+	if max(len(f.request)+size, f.replyBytes+answerRoom) <= paddedBytesMax {
 		return true
 	}
 	for _, route := range c.routes {

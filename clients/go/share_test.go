@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"rlnode/internal/forward"
 	"rlnode/internal/scripted"
 )
 
@@ -68,6 +69,23 @@ func TestChecksThatAreReadyTogetherShareAFrame(t *testing.T) {
 		want(t, largestFrame(t, node, checksOf(background, client)), sharedRecordsMax)
 		want(t, len(node.Records()), 200)
 	})
+}
+
+func TestForwardedRequestsShareAFrameUnlessTheyReserveOrArePadded(t *testing.T) {
+	node := scripted.Start(t, "unix", nameAfterKey)
+	client := openBusy(t, Options{}, node)
+	var q forward.Request
+	call := func(r Request) (Answer, error) {
+		answer, _, err := client.forward(background, &r, &q, new(forward.Reply))
+		return answer, err
+	}
+	want(t, largestFrame(t, node, call), sharedRecordsMax)
+	q.Reserves = true
+	want(t, largestFrame(t, node, call), 1)
+	q.Reserves = false
+	client.routes[0].isPadded.Store(true)
+	want(t, largestFrame(t, node, call), 1)
+	want(t, node.Frames()[len(node.Frames())-1].Size > forwardedRoomBytes, true)
 }
 
 func TestASharedFrameFitsItsTransport(t *testing.T) {

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"rlnode/internal/forward"
 )
 
 // This file tests the codec and the normal form against the vectors that all clients share.
@@ -121,6 +123,22 @@ func TestEncodesTheWaitTrailerAndDecodesTheNotice(t *testing.T) {
 	want(t, f.seal(7, waitDefault, false), loadFrame(t, "request_wait.hex"))
 	wait, isNotice := decodeNotice(loadFrame(t, "notice.hex"))
 	want(t, []any{wait, isNotice}, []any{650 * time.Millisecond, true})
+}
+
+func TestCodesTheVectorsOfMiddleware(t *testing.T) {
+	records, err := decodeReply(nil, loadFrame(t, "middleware_reply.hex"), new(nameTable))
+	wantError(t, err, nil)
+	want(t, records[0].list, newHeaderList(9, []string{"cookie", "x-forwarded-for"}))
+	want(t, records[0].forwarded, forward.Reply{
+		Status: 200, Lines: "x-ratelimit-limit\n10", Token: "opaque", Statuses: "\x91\x01\x93\x01", CountsBytes: true,
+	})
+	frame := appendForwarded(make([]byte, headerBytes), &Request{Costs: []Cost{{"failures", 1}}, Details: true}, &forward.Request{
+		Method: "POST", Path: "/login", Query: "a=1", Address: "192.0.2.1", Host: "shop", KeyHeader: "x-api-key",
+		Header: map[string][]string{"X-Api-Key": {"ann"}, "Accept": {"*/*"}}, Reserves: true, TTL: 30 * time.Second,
+		Notes: []forward.Note{{Name: forward.NotePaid, Value: "/api/login"}, {Name: forward.NoteOwed, Value: "failures"}},
+	}, records[0].list, waitDefault)
+	putHeader(frame, 7, 1)
+	want(t, frame, loadFrame(t, "middleware_request.hex"))
 }
 
 type object = map[string]any

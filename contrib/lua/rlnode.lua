@@ -1,6 +1,6 @@
 -- Encodes checks and decodes replies in version 1 of the binary protocol (docs/reference/protocol.md), one check per frame.
 --
--- Runs on Lua 5.1 to 5.4 and LuaJIT. It does no I/O, because nginx and HAProxy each have their own socket API.
+-- Runs on Lua 5.1 to 5.4 and LuaJIT. It does no I/O, which rlnode_nginx.lua adds.
 -- On a Lua without integers, values above 2^53 lose precision.
 
 local rlnode = {}
@@ -13,8 +13,6 @@ local REQUEST, REPLY, NOTICE = 1, 2, 4
 local CHECK, PEEK = 1, 2
 
 rlnode.HEADER_BYTES = HEADER_BYTES
--- The longest reply to one check without details. A rule's name has at most 129 bytes, and the header values 644.
-rlnode.ANSWER_BYTES_MAX = HEADER_BYTES + RECORD_BYTES + 129 + 644
 
 -- The error of rlnode.question for an oversized check. Callers can provoke it, so a gateway must not fail open on it.
 rlnode.TOO_LONG = "the check does not fit into a frame of 65507 bytes"

@@ -466,6 +466,11 @@ filter_header(ngx_http_request_t *r)
         report_head(check);
     }
 
+    /* No body filter runs for HEAD or 304, and a `mirror` can keep the request for long. */
+    if (r->header_only) {
+        release_slots(check);
+    }
+
     return rc;
 }
 

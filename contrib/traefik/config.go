@@ -1,10 +1,11 @@
 package rlnode
 
 import (
-	"errors"
 	"fmt"
+	"log"
 	"net/http"
 	"net/netip"
+	"strconv"
 	"strings"
 	"time"
 )
@@ -44,10 +45,10 @@ func CreateConfig() *Config {
 	}
 }
 
-func newMiddleware(config *Config, next http.Handler) (*middleware, error) {
-	for name := range config.Unknown {
+func newMiddleware(config *Config, next http.Handler, name string) (*middleware, error) {
+	for setting := range config.Unknown {
 		return nil, fmt.Errorf("unknown setting `%s`; expected socket, failureMode, localLimit, "+
-			"localWindow, trustedProxies, proxyHeader or values", name)
+			"localWindow, trustedProxies, proxyHeader or values", setting)
 	}
 	mode := config.FailureMode
 	if mode != modeLocal && mode != modeOpen && mode != modeClosed {
@@ -65,32 +66,82 @@ func newMiddleware(config *Config, next http.Handler) (*middleware, error) {
 	if err != nil {
 		return nil, err
 	}
-	m := &middleware{next: next, failureMode: mode, values: values}
+	m := &middleware{name: name, next: next, failureMode: mode, group: new(int), values: values}
 	m.proxyHeader = http.CanonicalHeaderKey(config.ProxyHeader)
-	for _, text := range config.TrustedProxies {
+	for _, text := range entriesOf(config.TrustedProxies) {
 		network, err := netip.ParsePrefix(text)
+		if address, fault := netip.ParseAddr(text); fault == nil {
+			address = address.Unmap()
+			network, err = address.Prefix(address.BitLen())
+		}
 		if err != nil {
-			return nil, fmt.Errorf("`%s` is no network; write one such as 10.0.0.0/24 or 10.0.0.1/32", text)
+			return nil, fmt.Errorf("`%s` is no network; write one such as 10.0.0.0/24 or 10.0.0.1", text)
 		}
 		m.proxies = append(m.proxies, network)
 	}
 	m.node = sharedNode(config.Socket)
 	m.local = sharedLocalLimit(config.LocalLimit, window)
-	return m, nil
+	if follower := findFollower(m); follower != nil && canCheckFor(m, follower) {
+		m.group = follower.group
+		for field, value := range follower.values {
+			values[field] = value
+		}
+	}
+	m.check, err = encodeCheck(values)
+	return m, err
 }
 
-// parseValues returns the list of added values, as a frame has it. The node judges their names.
-func parseValues(values []string) (string, error) {
-	if len(strings.Join(values, "")) > valuesBytesMax {
-		return "", errors.New("`values` has more than 4 KiB; shorten it")
-	}
-	list := ""
-	for _, text := range values {
-		name, value, _ := strings.Cut(text, "=")
-		if name == "" || value == "" {
-			return "", fmt.Errorf("`%s` is no value; write one such as cost=5", text)
+// canCheckFor reports whether one check can stand for both instances. The follower's key, endpoint or
+// address would hide the request from the limits that m's own select.
+func canCheckFor(m, follower *middleware) bool {
+	for _, name := range []string{"key", "endpoint"} {
+		if follower.values[name] != m.values[name] {
+			return false
 		}
-		list += encoded[len(name)] + name + encoded[len(value)] + value
 	}
-	return encoded[len(values)] + list, nil
+	return len(follower.proxies) == 0 ||
+		follower.proxyHeader == m.proxyHeader && fmt.Sprint(follower.proxies) == fmt.Sprint(m.proxies)
+}
+
+// entriesOf drops spaces and empty entries, which remain when Traefik splits a label at its commas.
+func entriesOf(list []string) []string {
+	var entries []string
+	for _, text := range list {
+		if text = strings.TrimSpace(text); text != "" {
+			entries = append(entries, text)
+		}
+	}
+	return entries
+}
+
+// parseValues returns the last value of each name. Every cost has a unit, and an encoded amount.
+func parseValues(list []string) (map[string]string, error) {
+	values := map[string]string{}
+	for _, text := range entriesOf(list) {
+		name, value, _ := strings.Cut(text, "=")
+		name = strings.TrimSpace(name)
+		value = strings.TrimSpace(value)
+		if name == "" || value == "" || len(value) > valuesBytesMax {
+			return nil, fmt.Errorf("`%s` is no value; write one such as cost=5, in at most 4 KiB", text)
+		}
+		kind, rest, _ := strings.Cut(name, ".")
+		if name == "attr.ip" || name == "attr.host" {
+			log.Printf("rlnode: the value `%s` is ignored, because the node takes it from the request; "+
+				"use trustedProxies for the address, and another name for a constant", name)
+		} else if name == "key" || name == "endpoint" || kind == "attr" && rest != "" && len(rest) <= nameBytesMax {
+			values[name] = value
+		} else if kind == "cost" && len(rest) <= nameBytesMax {
+			amount, err := strconv.ParseUint(value, 10, 64)
+			if err != nil {
+				return nil, fmt.Errorf("`%s` is no cost; write a whole number", text)
+			}
+			if rest == "" {
+				rest = "requests"
+			}
+			values["cost."+rest] = encodeNumber(int64(amount), 8)
+		} else {
+			log.Printf("rlnode: the value `%s` is ignored; name it key, endpoint, cost, cost.UNIT or attr.NAME", name)
+		}
+	}
+	return values, nil
 }

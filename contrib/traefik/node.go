@@ -6,6 +6,7 @@ import (
 	"net"
 	"os"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -37,6 +38,8 @@ type node struct {
 	path string
 	// places has an element for each frame in flight.
 	places chan bool
+	// list has the *headerList of the headers to send.
+	list atomic.Value
 
 	lock sync.Mutex
 	// idle is the top of a stack, so a quiet Traefik keeps using one connection.
@@ -59,6 +62,7 @@ func sharedNode(path string) *node {
 	defer nodesLock.Unlock()
 	if nodes[path] == nil {
 		nodes[path] = &node{path: path, places: make(chan bool, connectionsMax)}
+		nodes[path].list.Store(allHeaders)
 	}
 	return nodes[path]
 }
@@ -70,7 +74,7 @@ func ask(n *node, record string) (string, error) {
 	if err == nil && (reply[kindAt] != kindReply || reply[statusAt] != 0) {
 		err = faultOf(reply)
 	}
-	if err != nil {
+	if err != nil && err != errOtherHeaders {
 		// The request that gets this place must find a frozen node marked.
 		handleSilence(n, err)
 	}
@@ -111,22 +115,17 @@ func connect(n *node, frame []byte) (string, error) {
 		socket.Close()
 		return "", err
 	}
-	return receive(n, &connection{socket: socket, buffer: make([]byte, replyBytesMax)})
+	return receive(n, &connection{socket: socket, buffer: make([]byte, replyBytesUsual)})
 }
 
 // receive waits for a reply, and then keeps or closes the connection.
 func receive(n *node, c *connection) (string, error) {
-	wait := timeout
-	reply := ""
-	for len(reply) < recordAt || len(reply) != decoded[reply[lengthAt:lengthAt+2]] {
-		c.socket.SetReadDeadline(time.Now().Add(wait))
-		size, err := c.socket.Read(c.buffer)
-		if err == nil {
-			reply += string(c.buffer[:size])
-		} else if wait == timeout && isTimeout(err) {
-			wait = grace
-		} else {
-			c.socket.Close()
+	socket := c.socket
+	socket.SetReadDeadline(time.Now().Add(timeout))
+	size, err := socket.Read(c.buffer)
+	reply := string(c.buffer[:size])
+	if size < recordAt || reply[lengthAt:lengthAt+2] != encoded[size] {
+		if reply, err = receiveRest(c, reply, err); err != nil {
 			return "", err
 		}
 	}
@@ -134,6 +133,24 @@ func receive(n *node, c *connection) (string, error) {
 	c.next = n.idle
 	n.idle = c
 	n.lock.Unlock()
+	return reply, nil
+}
+
+// receiveRest goes on after a read that has failed with err, or has not brought the whole reply.
+func receiveRest(c *connection, reply string, err error) (string, error) {
+	wait := timeout
+	for len(reply) < recordAt || reply[lengthAt:lengthAt+2] != encoded[len(reply)&sizeMask] {
+		if wait == timeout && isTimeout(err) {
+			wait = grace
+		} else if err != nil {
+			c.socket.Close()
+			return "", err
+		}
+		c.socket.SetReadDeadline(time.Now().Add(wait))
+		size, fault := c.socket.Read(c.buffer)
+		reply += string(c.buffer[:size])
+		err = fault
+	}
 	return reply, nil
 }
 

@@ -1,7 +1,7 @@
 package rlnode
 
 import (
-	"context"
+	"sync"
 	"time"
 )
 
@@ -21,36 +21,34 @@ const (
 )
 
 type slots struct {
-	node         *node
-	id           string
-	stopRenewals context.CancelFunc
+	node *node
+	id   string
+
+	lock sync.Mutex
+	// renewal is a timer, because a goroutine for each request would exceed Traefik's bound for a plugin.
+	renewal    *time.Timer
+	isReleased bool
 }
 
-// holdSlots takes the tail of an answer. It returns nil if the request has no slots.
-func holdSlots(n *node, tail string) *slots {
-	grant := tail[2+2*decoded[tail[:2]]:]
-	if len(grant) < idBytes+ttlBytes {
-		return nil
-	}
-	held, stop := context.WithCancel(context.Background())
-	s := &slots{node: n, id: grant[:idBytes], stopRenewals: stop}
-	go renew(held, s, decodeNumber(grant[idBytes:idBytes+ttlBytes]))
+// holdSlots takes the grant of an answer.
+func holdSlots(n *node, grant string) *slots {
+	s := &slots{node: n, id: grant[:idBytes]}
+	planRenewal(s, decodeNumber(grant[idBytes:]))
 	return s
 }
 
-// renew runs until held ends or the reservation is lost.
-func renew(held context.Context, s *slots, ttlMillis int64) {
-	for {
-		pause, cancel := context.WithTimeout(held, time.Duration(ttlMillis)*time.Millisecond/3)
-		<-pause.Done()
-		cancel()
-		if held.Err() != nil {
-			return
-		}
-		reply, err := ask(s.node, renewStart+s.id+"\x00"+encodeNumber(2*ttlMillis, ttlBytes))
-		if err != nil {
-			continue
-		}
+func planRenewal(s *slots, ttlMillis int64) {
+	s.lock.Lock()
+	if !s.isReleased {
+		s.renewal = time.AfterFunc(time.Duration(ttlMillis)*time.Millisecond/3, func() { renew(s, ttlMillis) })
+	}
+	s.lock.Unlock()
+}
+
+// renew plans the next renewal too, unless the reservation is lost.
+func renew(s *slots, ttlMillis int64) {
+	reply, err := ask(s.node, renewStart+s.id+"\x00"+encodeNumber(2*ttlMillis, ttlBytes))
+	if err == nil {
 		if reply[flagsAt]&flagAccepted == 0 {
 			return
 		}
@@ -58,12 +56,14 @@ func renew(held context.Context, s *slots, ttlMillis int64) {
 			ttlMillis = renewed
 		}
 	}
+	planRenewal(s, ttlMillis)
 }
 
-// release leaves the slots to expire if the node is silent. s may be nil.
+// release leaves the slots to expire if the node is silent.
 func release(s *slots) {
-	if s != nil {
-		s.stopRenewals()
-		ask(s.node, releaseStart+s.id+"\x00"+encodeNumber(0, ttlBytes))
-	}
+	s.lock.Lock()
+	s.isReleased = true
+	s.renewal.Stop()
+	s.lock.Unlock()
+	ask(s.node, releaseStart+s.id+"\x00"+encodeNumber(0, ttlBytes))
 }

@@ -115,6 +115,12 @@ prints 'set it to 2' template --set tier.members=2
 prints 'remove one of them' template --set priority=1,priorityClassName=high
 prints 'no priority' notes
 
+claim "the sockets stay private, and no emptyDir keeps the cluster autoscaler from removing a member's host"
+render 100/day --set tier.members=3
+grep -qx 'unix_mode = 0o600' rlnode/cluster.toml
+holds '[.spec.volumes[] | select(.emptyDir and .emptyDir.medium != "Memory").name]
+    == (.metadata.annotations["cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes"] | split(","))'
+
 claim "a file that no pod has is refused, unless the image may have it"
 for line in 'customers = "a.csv"' "  customers='/etc/rlnode-files/tab/a.csv'" 'token_file = "a"' 'admin = { token_file = "a" }'; do
     prints 'set files.NAME' template --set-literal "config=$line" --set files.tables.configMap.name=a

@@ -107,11 +107,22 @@ prints '^allowed' host rlnode check "GET /" carol --cost 3
 host systemctl restart rlnode
 eventually prints '4 of 7 left' host rlnode check "GET /" carol --op peek
 
-claim "an upgrade hands over without a stop, and keeps the edited file and the state"
+claim "an upgrade is refused while HAProxy loads the Lua action, which the package lacks"
 dpkg-deb --raw-extract "$deb" newer
 sed -i 's/^Version: .*/&+1/' newer/DEBIAN/control
 echo '# A newer default.' >>newer/etc/rlnode/cluster.toml
 dpkg-deb -Znone --build newer newer.deb >/dev/null
+mkdir -p /etc/haproxy/conf.d
+printf 'global\n\tlua-load-per-thread /usr/share/rlnode/lua/rlnode_haproxy.lua\n' >/etc/site.cfg
+ln -s /etc/site.cfg /etc/haproxy/conf.d
+prints '/etc/haproxy/conf.d/site.cfg:2:.*SPOE' host dpkg --force-confold --install newer.deb
+prints '^rlnode[^+]+$' host dpkg-query --show rlnode
+eventually is_ready 127.0.0.1
+# Neither a comment nor a backup stops the next upgrade.
+cp /etc/site.cfg /etc/haproxy/haproxy.cfg.bak
+sed -i 's/lua-load/# &/' /etc/site.cfg
+
+claim "an upgrade hands over without a stop, and keeps the edited file and the state"
 pid=$(main_pid)
 run=$(host systemctl show --property InvocationID --value rlnode)
 touch /var/lib/rlnode/kept

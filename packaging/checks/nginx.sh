@@ -32,13 +32,17 @@ scp "$deb" root@web:module.deb
 scp "$(package 'rlnode_*.deb')" root@web:rlnode.deb
 on web apt-get install -y ./rlnode.deb ./module.deb &>dpkg.log
 on web test -s /usr/share/rlnode/nginx-module/config
-on web sed -i 's|100/min|100/day|' /etc/rlnode/cluster.toml
+
+claim "with the page's one line, nginx limits the default site"
+block http | configure_nginx
+eventually prints 'X-RateLimit-Limit: 100' curl -si http://web/
 
 claim "while the socket is closed to nginx, the site is served, and the log names the remedy"
-block http | configure_nginx
+on web sed -i 's|100/min|100/day|; /^\[listen\]/a unix_mode = 0o600' /etc/rlnode/cluster.toml
+on web sh -ec 'systemctl stop rlnode; rm -r /var/lib/rlnode/usage; systemctl start rlnode'
 eventually sh -c 'curl -fs http://web/ && grep unix_group nginx.log'
 
-claim "after the page's step, nginx limits the default site, and other users stay out"
+claim "after the page's step for the socket, nginx limits the default site, and other users stay out"
 on web sh -ec "$(block socket)"
 eventually prints 'X-RateLimit-Limit: 100' curl -si http://web/
 # Each worker finds the node by itself, within 200 ms.

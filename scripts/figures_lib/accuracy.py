@@ -5,7 +5,13 @@ from dataclasses import dataclass
 
 from .page import Json, Reader, Section, shell, table
 
-SIZES = (3, 10)
+BY_SIZE = "--members {}"
+# The options of each column of the first table.
+SIZES = {
+    f"N = {members}{label}": BY_SIZE.format(members) + option
+    for members in (3, 10)
+    for label, option in (("", ""), (", balanced", " --balanced"))
+}
 ALGORITHMS = (
     "token-bucket",
     "leaky-bucket",
@@ -14,7 +20,6 @@ ALGORITHMS = (
     "sliding-window",
     "sliding-log",
 )
-BY_SIZE = "--members {}"
 BY_ALGORITHM = "--members 3 --algorithm {}"
 
 
@@ -59,9 +64,9 @@ ALGORITHM_ROWS = [
 
 
 def by_size(reader: Reader) -> Iterator[str]:
-    yield shell(f"rlbench overshoot ARGUMENTS {BY_SIZE.format('N')}")
+    yield shell(f"rlbench overshoot ARGUMENTS {BY_SIZE.format('N')} [--balanced]")
     yield table(
-        row.columns({f"N = {n}": row.cell(reader, BY_SIZE.format(n)) for n in SIZES})
+        row.columns({label: row.cell(reader, it) for label, it in SIZES.items()})
         for row in SIZE_ROWS
     )
 
@@ -84,14 +89,15 @@ def overshoot(reader: Reader) -> Iterator[str]:
 SECTIONS = [
     Section(
         "Overshoot",
-        """N real nodes share a balanced token bucket of 1,000/s with a burst of 1,000,
-        under a load of 1.5 × the rate unless the row gives another. A cell shows
+        """N real nodes share a token bucket of 1,000/s with a burst of 1,000, under a
+        load of 1.5 × the rate unless the row gives another. It has the default
+        settings, or no overdraft where the column says *balanced*. A cell shows
         *overshoot in % of the burst; admitted checks in % of an exact limiter's* for
         one run. Nodes and load share the machine, so ten nodes may admit less than
         they would on their own hosts. The second table judges each algorithm by its
         own definition of the limit.""",
         [
-            *(row.command(BY_SIZE.format(n)) for row in SIZE_ROWS for n in SIZES),
+            *(row.command(it) for row in SIZE_ROWS for it in SIZES.values()),
             *(
                 row.command(BY_ALGORITHM.format(name))
                 for row in ALGORITHM_ROWS

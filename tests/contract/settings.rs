@@ -173,8 +173,8 @@ fn assert_defaults(file: &str) {
     for extension in ["sock", "seq", "http"] {
         let socket = fs::metadata(node.path(extension)).expect("the node listens there");
         let mode = socket.permissions().mode() & 0o777;
-        let fault = (mode != 0o600).then(|| format!("its mode is {mode:o}"));
-        promises.check(&format!("`.{extension}` is its user's alone"), fault.as_slice());
+        let fault = (mode != 0o666).then(|| format!("its mode is {mode:o}"));
+        promises.check(&format!("`.{extension}` admits the users of the ports"), fault.as_slice());
     }
 
     write_file(folder.path(), &written);

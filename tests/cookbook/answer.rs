@@ -120,7 +120,8 @@ fn compare_text(label: &str, actual: &str, expected: &str) -> Result<(), String>
 
 fn compare_wait(label: &str, actual: Wait, expected: Option<Wait>) -> Result<(), String> {
     match expected {
-        Some(expected) if actual != expected => {
+        // A document gives whole milliseconds, rounded up like those of the node's answers.
+        Some(expected) if actual.to_ms() != expected.to_ms() => {
             Err(format!("{label} {} ns, not {}", actual.to_ns(), expected.to_ns()))
         }
         _ => Ok(()),

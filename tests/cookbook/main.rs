@@ -156,9 +156,9 @@ fn the_gateways_login_is_a_part_of_the_cookbooks_policy() {
 }
 
 #[test]
-fn the_pacing_example_spaces_its_calls() {
+fn the_pacing_examples_space_their_calls() {
     assert_eq!(run_document(PACING), [""; 0]);
-    assert_eq!(recipes(PACING).map(|recipes| recipes.len()), Ok(1));
+    assert_eq!(recipes(PACING).map(|recipes| recipes.len()), Ok(3));
 }
 
 /// A pacer sends only an endpoint and a key, so a documented queue must not require attributes.
@@ -174,9 +174,10 @@ fn a_pacer_can_use_every_documented_queue() {
             for limit in limiter.plan().limits().iter().filter(is_queue) {
                 let endpoint = limit.selector().endpoint().unwrap_or_default();
                 let request = limiter::Request::check(endpoint.as_bytes(), b"partner.example");
-                let verdict = limiter.decide(START_NS, &request).expect("within bounds").verdict;
-                let matched = (verdict.allowed, verdict.limit_name);
-                assert_eq!(matched, (true, limit.name()), "{}", recipe.title);
+                let peek = request.with_op(limiter::Op::Peek).with_details(true);
+                let details = limiter.decide(START_NS, &peek).expect("within bounds").details;
+                let own = details.iter().find(|it| it.limit_name == limit.name());
+                assert!(own.is_some_and(|it| it.allowed), "{}", recipe.title);
                 queues += 1;
             }
         }

@@ -21,8 +21,10 @@ const (
 // An attempt is a request that counts by its outcome.
 type attempt struct {
 	middleware *middleware
-	// reservations has one element for each reading of the path that a node has allowed.
-	reservations []*renewedReservation
+	// reservation is nil unless a node has allowed the request.
+	reservation *renewedReservation
+	// outer is nil unless an outer attempt holds this one's failure in the buckets that both meet.
+	outer *attempt
 	// These say that the response was a failure, that the server had an error, and that the caller
 	// left early. Inner middleware sets them too, and may run in another goroutine.
 	hasFailed, hasError, hasHungUp atomic.Bool
@@ -30,36 +32,27 @@ type attempt struct {
 	guesser guesser
 }
 
-// reserve stands in for [rlnode.Client.Check].
-func (a *attempt) reserve(ctx context.Context, request rlnode.Request) (rlnode.Answer, error) {
-	m := a.middleware
-	reservation, err := m.client.ReserveStrictly(ctx, request, rlnode.ReserveOptions{TTL: m.outcome.TTL})
-	if err != nil {
-		return rlnode.Answer{}, err
-	}
-	if !reservation.ID.IsZero() {
-		a.reservations = append(a.reservations, keepOpen(reservation))
-	}
-	return reservation.Answer, nil
-}
-
 // handleHeader judges a response by the outcome of this or an inner middleware.
 func (a *attempt) handleHeader(outcome *Outcome, status int, header http.Header) {
-	// An inner handler that recovers from a panic leaves only status 500.
-	if status == http.StatusInternalServerError || status/100 == 5 && a.middleware.errorUnit != "" {
+	if status/100 == 5 {
 		a.hasError.Store(true)
 	}
-	if outcome.isFailure(status, header) && !a.hasFailed.Swap(true) && a.guesser != (guesser{}) {
-		a.middleware.failures.add(a.guesser, time.Now())
+	if !outcome.isFailure(status, header) {
+		return
+	}
+	for ; a != nil; a = a.outer {
+		if !a.hasFailed.Swap(true) && a.guesser != (guesser{}) {
+			a.middleware.failures.add(a.guesser, time.Now())
+		}
 	}
 }
 
-// chargedUnit returns the reserved unit that the request costs, or "" after a success.
+// chargedUnit returns the reserved unit that the request costs, or "" if it costs none.
 func (a *attempt) chargedUnit(hasExpired bool) string {
 	switch m := a.middleware; {
 	// An error explains why a caller has left, but it does not excuse a wrong guess.
 	case a.hasError.Load() && !a.hasFailed.Load():
-		return cmp.Or(m.errorUnit, m.outcome.Unit)
+		return m.errorUnit
 	case a.hasFailed.Load() || a.hasHungUp.Load() || hasExpired:
 		return m.outcome.Unit
 	default:
@@ -67,18 +60,16 @@ func (a *attempt) chargedUnit(hasExpired bool) string {
 	}
 }
 
-// settle commits the reservations. The commits go on after it returns, and the client's Close waits
-// for them.
+// settle commits the reservation. The commit goes on after it returns, and the client's Close waits
+// for it.
 func (a *attempt) settle(ctx context.Context) {
-	if len(a.reservations) == 0 {
+	if a.reservation == nil {
 		return
 	}
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		for _, reservation := range a.reservations {
-			a.commit(ctx, reservation)
-		}
+		a.commit(ctx, a.reservation)
 	}()
 	timer := time.NewTimer(commitWait)
 	defer timer.Stop()

@@ -4,9 +4,11 @@ import (
 	"bufio"
 	"bytes"
 	"context"
+	"fmt"
 	"io"
 	"log/slog"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -21,14 +23,10 @@ type costs = map[string]uint64
 var wrongPassword = ByOutcome(Outcome{Statuses: []int{401}})
 
 func granting(record scripted.Record) scripted.Answer {
-	answer := allowed
-	switch record.Op {
-	case "reserve":
-		answer.Granted = make([]uint64, len(record.Costs))
-	case "commit", "renew":
+	if record.Op == "commit" || record.Op == "renew" {
 		return scripted.Accepted()
 	}
-	return answer
+	return allowed
 }
 
 func (s *site) with(features ...Feature) *site {
@@ -41,10 +39,8 @@ func (s *site) costsOf(t *testing.T, op string, count int) (all []costs) {
 	t.Helper()
 	eventually(t, "each "+op+" has arrived", func() bool {
 		all = nil
-		for _, record := range s.node.Records() {
-			if record.Op == op {
-				all = append(all, record.Costs)
-			}
+		for _, record := range s.recordsOf(op) {
+			all = append(all, record.Costs)
 		}
 		return len(all) >= count
 	})
@@ -59,10 +55,14 @@ func TestTheEndOfAHandlerDecidesTheCommit(t *testing.T) {
 		"GET 103 401":                  1,
 		"GET copy-nothing 401":         1,
 		"GET 404":                      0,
-		"GET 500":                      1,
+		"GET 500":                      0,
+		"GET leave 503":                0,
+		"GET 502":                      1,
 		"GET 503":                      0,
 		"GET mark write":               1,
-		"GET write panic":              1,
+		"GET write panic":              0,
+		"GET mark panic":               0,
+		"GET 401 panic":                1,
 		"GET leave":                    1,
 		"GET write leave":              1,
 		"GET length write leave write": 1,
@@ -78,7 +78,7 @@ func TestTheEndOfAHandlerDecidesTheCommit(t *testing.T) {
 	} {
 		t.Run(script, func(t *testing.T) {
 			isMarked := func(_ int, header http.Header) bool { return header.Get("X-Failed") != "" }
-			s := start(t, Options{}, granting).with(ByOutcome(Outcome{Statuses: []int{401}, IsFailure: isMarked}))
+			s := start(t, Options{}, granting).with(ByOutcome(Outcome{Statuses: []int{401, 502}, IsFailure: isMarked}))
 			ctx, leave := context.WithCancel(context.Background())
 			defer leave()
 			steps := strings.Fields(script)
@@ -89,7 +89,7 @@ func TestTheEndOfAHandlerDecidesTheCommit(t *testing.T) {
 			}
 			defer func() {
 				want(t, recover() != nil, strings.HasSuffix(script, "panic"))
-				want(t, s.costsOf(t, "reserve", 1), []costs{{"failures": 1}})
+				want(t, s.costsOf(t, "forward", 1), []costs{{"failures": 1}})
 				want(t, s.costsOf(t, "commit", 1), []costs{{"failures": failures}})
 			}()
 			s.serve(request(steps[0], "/").WithContext(ctx))
@@ -97,7 +97,16 @@ func TestTheEndOfAHandlerDecidesTheCommit(t *testing.T) {
 	}
 }
 
-// As failures, the errors of an outage got the application's users blocked.
+func TestAPanicIsAFailureIfTheOutcomeNamesStatus500(t *testing.T) {
+	s := start(t, Options{}, granting).with(ByOutcome(Outcome{Statuses: []int{500}}))
+	s.handler = func(w http.ResponseWriter, _ *http.Request) { act(w, "panic", nil) }
+	defer func() {
+		want(t, recover() != nil, true)
+		want(t, s.costsOf(t, "commit", 1), []costs{{"failures": 1}})
+	}()
+	s.serve(request("GET", "/"))
+}
+
 func TestErrorsCanHaveTheirOwnUnit(t *testing.T) {
 	for script, cost := range map[string]costs{
 		"200":       {"failures": 0, "errors": 0},
@@ -120,7 +129,7 @@ func TestErrorsCanHaveTheirOwnUnit(t *testing.T) {
 			}
 			defer func() {
 				want(t, recover() != nil, strings.HasSuffix(script, "panic"))
-				want(t, s.costsOf(t, "reserve", 1), []costs{{"failures": 1, "errors": 1}})
+				want(t, s.costsOf(t, "forward", 1), []costs{{"failures": 1, "errors": 1}})
 				want(t, s.costsOf(t, "commit", 1), []costs{cost})
 			}()
 			s.serve(request("GET", "/").WithContext(ctx))
@@ -149,6 +158,8 @@ func act(w http.ResponseWriter, step string, leave func()) {
 		w.Header().Set("Content-Length", "2000")
 	case "mark":
 		w.Header().Set("X-Failed", "yes")
+	case "grpc":
+		w.Header()["grpc-status"] = []string{"16"}
 	case "write":
 		w.Write(half)
 	case "copy":
@@ -196,38 +207,47 @@ func TestAnExpiryIsAFailure(t *testing.T) {
 }
 
 func TestNestedMiddlewareCountsOnceAndMissesNoFailure(t *testing.T) {
-	forbidden := ByOutcome(Outcome{Statuses: []int{403}})
+	plain := []Feature{}
+	slots := []Feature{ByOutcome(Outcome{})}
+	forbidden := []Feature{ByOutcome(Outcome{Statuses: []int{403}})}
+	login := []Feature{wrongPassword}
 	for _, c := range []struct {
 		outer, inner []Feature
-		checks       int
-		reserved     costs
+		// The inner middleware is mounted below prefix. It asks nothing if notes is empty.
+		prefix, notes string
+		commits       []costs
 	}{
-		{nil, []Feature{wrongPassword}, 1, costs{"requests": 0, "failures": 1}},
-		{[]Feature{wrongPassword}, nil, 0, costs{"failures": 1}},
-		{[]Feature{forbidden}, []Feature{wrongPassword}, 0, costs{"failures": 1}},
+		{plain, login, "", "[[paid /a/b] [owed-slots ] [owed failures]]", []costs{{"failures": 1}}},
+		{slots, login, "", "[[paid /a/b] [owed failures]]", []costs{{"failures": 1}, {}}},
+		{login, plain, "", "", []costs{{"failures": 1}}},
+		{forbidden, login, "", "", []costs{{"failures": 1}}},
+		{plain, plain, "/a", "[[paid /a/b]]", nil},
+		{forbidden, login, "/a", "[[paid /a/b]]", []costs{{"failures": 1}, {"failures": 1}}},
+		{forbidden, append(login, ErrorUnit("errors")), "", "[[paid /a/b] [owed errors]]",
+			[]costs{{"failures": 1, "errors": 0}, {"failures": 1}}},
 	} {
-		s := start(t, Options{}, granting).with(c.outer...)
-		login := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(401) })
-		s.handler = NewWith(s.client, Options{}, c.inner...)(login).ServeHTTP
-		want(t, len(s.serve(request("GET", "/")).Header().Values("RateLimit")), 1)
-		want(t, len(s.checked()), c.checks)
-		want(t, s.costsOf(t, "reserve", 1), []costs{c.reserved})
-		want(t, s.costsOf(t, "commit", 1), []costs{{"failures": 1}})
+		s := start(t, Options{}, func(record scripted.Record) scripted.Answer {
+			if len(record.Notes) > 0 {
+				return scripted.Answer{Allowed: true}
+			}
+			return granting(record)
+		}).with(c.outer...)
+		guess := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			answer, _ := FromContext(r.Context())
+			want(t, answer.LimitName, "per-key")
+			w.WriteHeader(401)
+		})
+		s.handler = http.StripPrefix(c.prefix, NewWith(s.client, Options{}, c.inner...)(guess)).ServeHTTP
+		want(t, len(s.serve(request("GET", "/a/b")).Header().Values("RateLimit")), 1)
+		notes := ""
+		for _, record := range s.recordsOf("forward")[1:] {
+			notes += fmt.Sprint(record.Notes)
+		}
+		want(t, notes, c.notes)
+		commits := s.costsOf(t, "commit", len(c.commits))
+		slices.SortFunc(commits, func(a, b costs) int { return len(b) - len(a) })
+		want(t, commits, c.commits)
 	}
-}
-
-func TestADeniedReadingReturnsTheFailureOfAnEarlierOne(t *testing.T) {
-	s := start(t, Options{}, func(record scripted.Record) scripted.Answer {
-		if record.Op == "peek" {
-			return scripted.Answer{Allowed: true, Details: []string{record.Endpoint}}
-		}
-		if strings.Contains(record.Endpoint, "%") {
-			return denied
-		}
-		return granting(record)
-	}).with(wrongPassword)
-	want(t, s.serve(request("GET", "/a%2Fb")).Code, 429)
-	want(t, s.costsOf(t, "commit", 1), []costs{{"failures": 0}})
 }
 
 func TestThePolicyDecidesAnAttemptWhileTheNodeIsSilent(t *testing.T) {

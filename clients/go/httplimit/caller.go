@@ -14,20 +14,32 @@ import (
 // unixPrefix makes text that is no address to a node, so it selects a bucket but never an exemption.
 const unixPrefix = "unix:"
 
+const whitespace = " \t\n\f\r"
+
 var loopback = netip.MustParseAddr("127.0.0.1")
 
-// addressOf returns the attribute "ip" of a request, or "".
+// addressOf returns the address of the caller, or "".
 func (o *Options) addressOf(r *http.Request) string {
-	if ip := o.clientAddress(r); ip.IsValid() {
-		return ip.String()
+	client := o.clientAddress(r)
+	// Such a peer is a local proxy, which has probably written the last entry.
+	if !client.IsValid() || client.IsLoopback() && len(o.TrustedProxies) == 0 {
+		if ip, ok := lastForwardedFor(r.Header); ok && ip != client {
+			return unixPrefix + addresskey.Of(ip.String())
+		}
 	}
-	// A peer on a unix socket is a local proxy, which has probably written the last entry.
-	entries := strings.TrimRight(strings.Join(r.Header["X-Forwarded-For"], ","), whitespace+",")
-	last := entries[strings.LastIndexByte(entries, ',')+1:]
-	if ip, ok := parseAddress(strings.Trim(last, whitespace)); ok {
-		return unixPrefix + addresskey.Of(ip.String())
+	if !client.IsValid() {
+		return ""
 	}
-	return ""
+	return client.String()
+}
+
+func lastForwardedFor(header http.Header) (netip.Addr, bool) {
+	entries := strings.TrimRight(strings.Join(header["X-Forwarded-For"], ","), whitespace+",")
+	if entries == "" {
+		// This spares a local caller the cost of an error.
+		return netip.Addr{}, false
+	}
+	return parseAddress(strings.Trim(entries[strings.LastIndexByte(entries, ',')+1:], whitespace))
 }
 
 // clientAddress follows the proxy header from the peer towards the client, as long as a trusted

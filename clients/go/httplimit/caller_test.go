@@ -3,28 +3,24 @@ package httplimit
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"net"
 	"net/http"
 	"net/netip"
+	"os"
 	"testing"
 )
 
-func TestTheAddressBecomesAKey(t *testing.T) {
-	s := start(t, Options{}, always(allowed))
-	for peer, wanted := range map[string][2]string{
-		"192.0.2.7:80":           {"192.0.2.7", "192.0.2.7"},
-		"192.0.2.7":              {"192.0.2.7", "192.0.2.7"},
-		"[::ffff:192.0.2.7]:80":  {"192.0.2.7", "192.0.2.7"},
-		"[2001:db8:1:2:3::4]:80": {"2001:db8:1:2::/64", "2001:db8:1:2:3::4"},
-		"[fe80::1%eth0]:80":      {"fe80::/64", "fe80::1"},
-		"[64:ff9b::c000:207]:80": {"192.0.2.7", "64:ff9b::c000:207"},
-		"[64:ff9b:1::7]:80":      {"64:ff9b:1::7", "64:ff9b:1::7"},
-		"":                       {"0.0.0.0", "0.0.0.0"},
+func TestTheAddressLacksItsPortAndZone(t *testing.T) {
+	for peer, address := range map[string]string{
+		"192.0.2.7:80":           "192.0.2.7",
+		"192.0.2.7":              "192.0.2.7",
+		"[::ffff:192.0.2.7]:80":  "192.0.2.7",
+		"[2001:db8:1:2:3::4]:80": "2001:db8:1:2:3::4",
+		"[fe80::1%eth0]:80":      "fe80::1",
+		"":                       "0.0.0.0",
 	} {
-		r := request("GET", "/")
-		r.RemoteAddr = peer
-		s.serve(r)
-		want(t, [2]string{s.lastRecord().Key, s.lastRecord().Attributes["ip"]}, wanted)
+		want(t, new(Options).addressOf(from(peer)), address)
 	}
 }
 
@@ -50,29 +46,40 @@ func TestFollowsTheHeaderOnlyThroughTrustedProxies(t *testing.T) {
 	}
 }
 
-func TestAPeerOnAUnixSocketIsTrustedLikeLoopback(t *testing.T) {
-	r := fromUnixPeer("198.51.100.7")
-	s := start(t, Options{}, always(allowed))
-	s.serve(r)
-	want(t, s.lastRecord().Key, "unix:198.51.100.7")
-
-	s = start(t, Options{TrustedProxies: []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}}, always(allowed))
-	s.serve(r)
-	want(t, s.lastRecord().Key, "198.51.100.7")
+func TestNamedProxiesReplaceTheRuleForLocalOnes(t *testing.T) {
+	local := Options{ProxyHeader: "X-Forwarded-For", TrustedProxies: []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}}
+	want(t, local.addressOf(from("@", "198.51.100.7")), "198.51.100.7")
+	want(t, local.addressOf(from("127.0.0.1:80", "198.51.100.7")), "198.51.100.7")
+	want(t, local.addressOf(from("[::1]:80", "198.51.100.7")), "::1")
 }
 
-func fromUnixPeer(forwardedFor ...string) *http.Request {
+// from takes "@" for a peer on a unix socket.
+func from(peer string, forwardedFor ...string) *http.Request {
 	r := request("GET", "/")
-	r.RemoteAddr, r.Header["X-Forwarded-For"] = "@", forwardedFor
+	r.RemoteAddr, r.Header["X-Forwarded-For"] = peer, forwardedFor
+	if peer != "@" {
+		return r
+	}
 	return r.WithContext(context.WithValue(r.Context(), http.LocalAddrContextKey, &net.UnixAddr{}))
 }
 
-// All callers behind a unix socket used to have one key, and to miss the limits by address.
-func TestAPeerOnAUnixSocketNamesItsCaller(t *testing.T) {
-	s := start(t, Options{}, always(allowed))
-	for _, vector := range readVectors(t, "unix_peers.json") {
-		s.serve(fromUnixPeer(vector.Lines...))
-		got := s.lastRecord()
-		want(t, []string{got.Key, got.Attributes["ip"]}, []string{cmp.Or(vector.IP, "-"), vector.IP})
+// All callers behind a local proxy used to share its address, so one guesser blocked the others.
+func TestALocalProxyNamesItsCaller(t *testing.T) {
+	text, err := os.ReadFile("../../conformance/unix_peers.json")
+	want(t, err, nil)
+	var file struct {
+		Cases []struct {
+			Lines []string
+			IP    string
+		}
 	}
+	want(t, json.Unmarshal(text, &file), nil)
+	want(t, len(file.Cases) > 0, true)
+	var options Options
+	for _, c := range file.Cases {
+		want(t, options.addressOf(from("@", c.Lines...)), c.IP)
+		want(t, options.addressOf(from("[::1]:80", c.Lines...)), cmp.Or(c.IP, "::1"))
+		want(t, options.addressOf(from("192.0.2.1:80", c.Lines...)), "192.0.2.1")
+	}
+	want(t, options.addressOf(from("127.0.0.1:80", "127.0.0.1")), "127.0.0.1")
 }

@@ -16,21 +16,6 @@ func preflight(target, method string) *http.Request {
 	return request("OPTIONS", target, "Origin", origin, requestMethod, method)
 }
 
-func TestOnlyAPreflightWithoutAKeyCountsUnderItsAddress(t *testing.T) {
-	s := start(t, Options{KeyHeader: "X-Api-Key"}, always(allowed))
-	withKey := preflight("/", "GET")
-	withKey.Header.Set("X-Api-Key", "k")
-	for r, key := range map[*http.Request]string{
-		preflight("/", "GET"): "192.0.2.1",
-		withKey:               "k",
-		request("OPTIONS", "/", "Origin", origin):                    "-",
-		request("POST", "/", "Origin", origin, requestMethod, "GET"): "-",
-	} {
-		s.serve(r)
-		want(t, s.lastRecord().Key, key)
-	}
-}
-
 func TestRefusalsUseTheEarlierAnswerToAPreflight(t *testing.T) {
 	var checks atomic.Int32
 	s := start(t, Options{}, func(scripted.Record) scripted.Answer {

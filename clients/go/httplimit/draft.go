@@ -6,8 +6,6 @@ import (
 	"maps"
 	"net/http"
 	"runtime/debug"
-
-	"rlnode"
 )
 
 // A draft collects a refusal before any of it leaves, so that a panic cannot leave half a response.
@@ -19,7 +17,7 @@ type draft struct {
 
 // ownDenial returns the application's response to a denial, or nil if its function panics. Only a
 // function that returns changes header.
-func (m *middleware) ownDenial(header http.Header, r *http.Request, answer rlnode.Answer) *draft {
+func (m *middleware) ownDenial(header http.Header, r *http.Request, usual refusal) *draft {
 	defer func() {
 		if cause := recover(); cause != nil {
 			m.options.Logger.ErrorContext(r.Context(), "rlnode: the function of OnDenied panicked",
@@ -27,8 +25,8 @@ func (m *middleware) ownDenial(header http.Header, r *http.Request, answer rlnod
 		}
 	}()
 	d := &draft{header: header.Clone()}
-	m.onDenied(d, r, answer)
-	d.WriteHeader(http.StatusTooManyRequests)
+	m.onDenied(d, r, withHeaderValues(*usual.answer, usual.lines))
+	d.WriteHeader(usual.status)
 	clear(header)
 	maps.Copy(header, d.header)
 	return d

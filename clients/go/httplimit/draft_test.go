@@ -21,10 +21,9 @@ func TestAnOwnRefusalGetsTheStatusAndTheHeadersThatItLacks(t *testing.T) {
 	want(t, w.Header().Get("X-RateLimit-Remaining"), "0")
 }
 
-func TestAnOwnRefusalReplacesOnlyA429(t *testing.T) {
+func TestAnOwnRefusalDoesNotReplaceThatOfThePolicy(t *testing.T) {
 	s := startWithPolicy(t, Options{}, rlnode.Deny(), always(starting)).with(OnDenied(nameTheLimit))
 	want(t, s.serve(request("GET", "/")).Code, 503)
-	want(t, s.serve(request("GET", "/a/../b")).Code, 400)
 }
 
 func TestAnOwnRefusalThatPanicsLeavesTheUsualOne(t *testing.T) {

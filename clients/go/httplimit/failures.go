@@ -1,6 +1,9 @@
 package httplimit
 
 import (
+	"cmp"
+	"net/http"
+	"path"
 	"strings"
 	"sync"
 	"time"
@@ -40,15 +43,20 @@ type failureEntry struct {
 
 // limitFailures takes an admission whose answer has let its request pass without a node. It denies
 // the request after too many failures, and otherwise has its attempt counted.
-func (m *middleware) limitFailures(a *admission, now time.Time) {
-	if m.outcome == nil || m.outcome.Unit == "" || m.client.HasPolicy() || a.check.address == "" {
+func (m *middleware) limitFailures(a *admission, r *http.Request, now time.Time) {
+	if m.outcome == nil || m.outcome.Unit == "" || m.client.HasPolicy() || a.check.forwarded.Address == "" {
 		return
 	}
-	// A router may ignore the case and a final slash, so neither gives new guesses.
-	endpoint := strings.TrimRight(a.check.endpoints[0], "/")
+	// A router may ignore case and surplus slashes, and answer HEAD like GET, so none gives new guesses.
+	method := r.Method
+	if strings.EqualFold(method, http.MethodHead) {
+		method = http.MethodGet
+	}
+	endpoint := strings.ToLower(cmp.Or(a.check.request.Endpoint, method+" "+path.Clean("/"+r.URL.Path)))
+	endpoint = strings.TrimRight(endpoint, "/")
 	who := guesser{
-		address:  addresskey.Of(a.check.address),
-		endpoint: lowerASCII(endpoint[:min(len(endpoint), failureEndpointBytesMax)]),
+		address:  addresskey.Of(a.check.forwarded.Address),
+		endpoint: strings.Clone(endpoint[:min(len(endpoint), failureEndpointBytesMax)]),
 	}
 	wait := m.failures.blockedFor(who, now)
 	if wait <= 0 {

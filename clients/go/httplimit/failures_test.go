@@ -33,7 +33,7 @@ func TestNamedFailuresCountWhileTheNodeIsSilent(t *testing.T) {
 	const peer = "[2001:db8::1]:80"
 	s := startSilentLogin(t, rlnode.Policy{}, wrongPassword)
 	want(t, []int{s.runsOf(peer, "/login?200"), s.runsOf(peer, "/login?500"), s.runsOf(peer, "/login?401")}, []int{7, 7, 5})
-	want(t, []int{s.runsOf("[2001:db8::2]:80", "/login?200"), s.runsOf(peer, "/LOGIN/?200")}, []int{0, 0})
+	want(t, []int{s.runsOf("[2001:db8::2]:80", "/login?200"), s.runsOf(peer, "//%4COGIN/?200")}, []int{0, 0})
 	want(t, []int{s.runsOf("[2001:db8:1::1]:80", "/login?200"), s.runsOf(peer, "/other?200")}, []int{7, 7})
 	long := "/" + strings.Repeat("a", failureEndpointBytesMax)
 	want(t, []int{s.runsOf(peer, long+"1?401"), s.runsOf(peer, long+"2?401")}, []int{5, 0})
@@ -93,8 +93,16 @@ func TestALocalLimitCountsCallersWithoutAKeyApart(t *testing.T) {
 	for _, key := range []string{"192.0.2.1", "a192.0.2.1"} {
 		want(t, s.serve(request("GET", "/", "X-Api-Key", key)).Code, 200)
 	}
-	for _, peer := range []string{"192.0.2.1:80", "192.0.2.2:80", "[2001:db8::1]:80"} {
+	for _, peer := range []string{"192.0.2.1:80", "192.0.2.2:80", "[2001:db8::1]:80", "[64:ff9b::c000:203]:80", "[64:ff9b:1::7]:80"} {
 		want(t, s.runsOf(peer, "/"), 1)
 	}
-	want(t, s.runsOf("[2001:db8::2]:80", "/"), 0)
+	for peer, runs := range map[string]int{"[2001:db8::2]:80": 0, "192.0.2.3:80": 0, "[64:ff9b:1::8]:80": 1} {
+		want(t, s.runsOf(peer, "/"), runs)
+	}
+}
+
+func TestALocalLimitCountsARequestBelowAMountOnce(t *testing.T) {
+	s := startWithPolicy(t, Options{}, rlnode.CountLocally(4, time.Hour), always(starting))
+	s.handler = http.StripPrefix("/a", s.limit(s.handler)).ServeHTTP
+	want(t, s.runsOf("192.0.2.1:80", "/a/b"), 4)
 }

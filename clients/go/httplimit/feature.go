@@ -34,8 +34,10 @@ type Outcome struct {
 }
 
 // ByOutcome reserves one failure before the handler runs, and returns it unless the response is a
-// failure. Status 500, a panic, a hang-up and an expired reservation are failures too. Limits in other
-// units count every request, and a concurrency limit holds its slot until the handler returns.
+// failure. A hang-up and an expired reservation are failures too, unless the server had an error. An
+// error is a 5xx status or a panic, which counts as status 500. It is a failure only if outcome
+// selects its status. Limits in other units count every request, and a concurrency limit holds its
+// slot until the handler returns.
 //
 // ByOutcome panics if a status or the time to live is out of range, if the unit is "requests", or if
 // outcome has a unit but does not say which responses are failures.
@@ -60,8 +62,8 @@ func ByOutcome(outcome Outcome) Feature {
 	return func(m *middleware) { m.outcome = &outcome }
 }
 
-// ErrorUnit makes a panic or a 5xx status cost one of unit instead of a failure, unless the [Outcome]
-// selects the response. Give the unit a limit without a lockout, so that an outage blocks nobody.
+// ErrorUnit makes a panic or a 5xx status cost one of unit, unless the [Outcome] selects the response
+// as a failure. Give the unit a limit without a lockout, so that an outage blocks nobody.
 //
 // ErrorUnit panics if unit is empty or "requests". [NewWith] panics unless [ByOutcome] counts failures
 // in another unit.
@@ -72,14 +74,14 @@ func ErrorUnit(unit string) Feature {
 	return func(m *middleware) { m.errorUnit = unit }
 }
 
-// OnDenied lets respond write the response that replaces the middleware's 429. The status stays 429
-// unless respond sets another. The middleware adds the headers that respond has not set. If respond
-// panics, the request gets the usual 429.
+// OnDenied lets respond write the response to a request that a limit denies. The status stays the
+// limit's, usually 429, unless respond sets another. The middleware adds the headers that respond has
+// not set. If respond panics, the request gets the usual denial.
 func OnDenied(respond func(http.ResponseWriter, *http.Request, rlnode.Answer)) Feature {
 	return func(m *middleware) { m.onDenied = respond }
 }
 
-// NoHeaders leaves out RateLimit, RateLimit-Policy and X-RateLimit-*. A refusal keeps Retry-After.
+// NoHeaders leaves out RateLimit* and X-RateLimit-*. A refusal keeps Retry-After.
 func NoHeaders() Feature {
 	return func(m *middleware) { m.omitsHeaders = true }
 }

@@ -2,8 +2,12 @@ package httplimit
 
 import (
 	"context"
+	"fmt"
 	"net/http"
+	"net/http/httptest"
+	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -15,7 +19,7 @@ func TestAnAllowedRequestGetsHeadersAndItsAnswer(t *testing.T) {
 	s := start(t, Options{}, always(allowed))
 	s.handler = func(_ http.ResponseWriter, r *http.Request) {
 		answer, ok := FromContext(r.Context())
-		want(t, []any{answer.Remaining, ok}, []any{uint64(99), true})
+		want(t, []any{answer.Remaining, answer.Headers.RateLimit, ok}, []any{uint64(99), allowed.Headers[0], true})
 	}
 	want(t, s.serve(request("HEAD", "/a?b")).Result().Header, http.Header{
 		"X-Ratelimit-Limit":     {"100"},
@@ -24,14 +28,67 @@ func TestAnAllowedRequestGetsHeadersAndItsAnswer(t *testing.T) {
 		"Ratelimit":             {`"per-key";r=99;t=1`},
 		"Ratelimit-Policy":      {`"per-key";q=100;w=60`},
 	})
-	record := s.lastRecord()
-	want(t, []any{record.Key, record.Endpoint, s.runs}, []any{"192.0.2.1", "GET /a", 1})
-	want(t, record.Attributes, map[string]string{"ip": "192.0.2.1"})
+	got := s.lastRecord()
+	want(t, []string{got.Key, got.KeyHeader, got.Endpoint}, []string{"", "", ""})
+	want(t, []string{got.Method, got.Target, got.Address, got.Host}, []string{"HEAD", "/a?b", "192.0.2.1", "example.com"})
+	want(t, []int{int(got.Mode), len(got.Attributes), len(s.node.Records()), s.runs}, []int{0, 0, 1, 1})
 }
 
-func TestAnUnlimitedRequestGetsNoHeaders(t *testing.T) {
-	s := start(t, Options{}, always(scripted.Answer{Allowed: true, Limit: rlnode.Unlimited}))
-	want(t, s.serve(request("GET", "/")).Header().Get("X-RateLimit-Limit"), "")
+func TestTheTargetIsSentAsTheRouterGetsIt(t *testing.T) {
+	s := start(t, Options{}, always(allowed))
+	for _, target := range []string{"//%6cogin/", "/a/../b", "/a%2fb", `/a%2Fb"`, "/a%3Ab?c=%zz", "/%252F"} {
+		s.serve(request("GET", target))
+		want(t, s.lastRecord().Target, target)
+	}
+	for target, sent := range map[string]string{"http://host/api/a%2Fb?c": "/a%2Fb?c", "/api/": "/"} {
+		http.StripPrefix("/api/", s.limit(s.handler)).ServeHTTP(httptest.NewRecorder(), request("GET", target))
+		want(t, s.lastRecord().Target, sent)
+	}
+}
+
+func TestOnlyListedHeadersAreSentUntilTheListChanges(t *testing.T) {
+	var current atomic.Uint32
+	s := start(t, Options{KeyHeader: "X-Api-Key"}, func(record scripted.Record) scripted.Answer {
+		answer := allowed
+		if record.ListID == 0 {
+			answer.ListID, answer.Names = current.Load(), []string{"x-plan", "cookie"}
+		} else if record.ListID != current.Load() {
+			answer.Status = 12
+		}
+		return answer
+	})
+	before := Fallbacks()
+	for _, id := range []uint32{1, 1, 2, 2} {
+		current.Store(id)
+		r := request("GET", "/", "X-Api-Key", "k", "X_plan", "a", "X-Plan", "b", "X-Plan", "c", "X-Plus", "d")
+		want(t, s.serve(r).Header().Get("X-RateLimit-Limit"), "100")
+	}
+	var sent []string
+	for _, record := range s.node.Records() {
+		slices.SortStableFunc(record.Headers, func(a, b [2]string) int { return strings.Compare(a[0], b[0]) })
+		sent = append(sent, fmt.Sprint(record.ListID, record.Headers))
+	}
+	const all = "[[Host example.com] [X-Api-Key k] [X-Plan b] [X-Plan c] [X-Plus d] [X_plan a]]"
+	const listed = "[[X-Api-Key k] [X-Plan b] [X-Plan c] [X_plan a]]"
+	want(t, sent, []string{"0 " + all, "1 " + listed, "1 " + listed, "0 " + all, "2 " + listed})
+	want(t, Fallbacks(), before)
+}
+
+func TestARefusalHasTheStatusOfTheNode(t *testing.T) {
+	for _, status := range []int{403, 503} {
+		answer := denied
+		answer.HTTPStatus = status
+		s := start(t, Options{}, always(answer))
+		w := s.serve(request("GET", "/"))
+		want(t, w.Code, status)
+		want(t, strings.Contains(w.Body.String(), fmt.Sprintf(`"status":%d,"detail":"denied by`, status)), true)
+		w = s.with(OnDenied(nameTheLimit)).serve(request("GET", "/"))
+		want(t, []any{w.Code, w.Body.String()}, []any{status, "per-key"})
+	}
+	s := start(t, Options{}, always(scripted.Answer{HTTPStatus: 400, Detail: "two keys"})).with(OnDenied(nameTheLimit))
+	w := s.serve(request("GET", "/"))
+	want(t, []any{w.Code, w.Header().Get("Retry-After"), s.runs}, []any{400, "", 0})
+	want(t, w.Body.String(), `{"type":"about:blank","title":"Bad Request","status":400,"detail":"two keys"}`)
 }
 
 func TestADenialIsAProblem(t *testing.T) {
@@ -87,12 +144,20 @@ func TestARefusedCredentialIsLoggedCountedAndLeftToThePolicy(t *testing.T) {
 	} {
 		s, before := startWithNode(t, Options{}, policy, node), CredentialErrors()
 		for _, status := range statuses {
-			want(t, s.serve(request("GET", "/a%2Fb")).Code, status)
+			want(t, s.serve(request("GET", "/")).Code, status)
 		}
 		want(t, CredentialErrors()-before, 2)
 		want(t, strings.Count(s.log.String(), "so the policy decides"), 1)
 		want(t, strings.Contains(s.log.String(), `a client certificate" requests=1`), true)
 	}
+}
+
+func TestAnOldNodeLeavesTheRequestToThePolicy(t *testing.T) {
+	s := startWithPolicy(t, Options{}, rlnode.CountLocally(1, time.Hour), always(scripted.Answer{Status: 1}))
+	before := Fallbacks()
+	want(t, s.runsOf("192.0.2.1:80", "/"), 1)
+	want(t, Fallbacks()-before, 7)
+	want(t, strings.Count(s.log.String(), "upgrade the node first"), 1)
 }
 
 func TestWarnsAtOnceAndThenEveryTenSeconds(t *testing.T) {
@@ -104,15 +169,6 @@ func TestWarnsAtOnceAndThenEveryTenSeconds(t *testing.T) {
 	want(t, counts, []int{1, 0, 0, 3, 0, 2})
 }
 
-func TestABusyClientLetsNothingPass(t *testing.T) {
-	m := &middleware{options: Options{Logger: quiet}}
-	refuse := func(context.Context, rlnode.Request) (rlnode.Answer, error) { return rlnode.Answer{}, rlnode.ErrBusy }
-	before := Fallbacks()
-	answer, err := m.decide(context.Background(), &check{endpoints: []string{"GET /"}}, refuse)
-	want(t, []any{answer.Allowed, denial(&answer).status, err}, []any{false, 503, nil})
-	want(t, Fallbacks()-before, 1)
-}
-
 func TestFunctionsShapeTheCheck(t *testing.T) {
 	s := start(t, Options{
 		Key:      func(*http.Request) string { return "user-7" },
@@ -120,31 +176,32 @@ func TestFunctionsShapeTheCheck(t *testing.T) {
 		Attributes: func(*http.Request) []rlnode.Attribute {
 			return []rlnode.Attribute{{Name: "ip", Value: "own"}}
 		},
-		Cost:                       func(*http.Request) []rlnode.Cost { return []rlnode.Cost{{Amount: 5}} },
-		Skip:                       func(r *http.Request) bool { return r.URL.Path == "/health" },
-		RouterIgnoresCase:          true,
-		RouterIgnoresTrailingSlash: true,
+		Cost: func(*http.Request) []rlnode.Cost { return []rlnode.Cost{{Amount: 5}} },
+		Skip: func(r *http.Request) bool { return r.URL.Path == "/health" },
 	}, always(allowed))
 	want(t, s.serve(request("GET", "/health")).Header().Get("RateLimit"), "")
-	want(t, s.serve(request("GET", "/a/../b%2Fc")).Code, 200)
-	want(t, s.node.Records(), []scripted.Record{{
-		Op: "check", Key: "user-7", Endpoint: "search",
-		Attributes: map[string]string{"ip": "own", "path-ignores": "case,slash"}, Costs: map[string]uint64{"": 5},
-	}})
+	want(t, []int{s.serve(request("GET", "/")).Code, len(s.node.Records())}, []int{200, 1})
+	got := s.lastRecord()
+	want(t, []any{got.Key, got.Endpoint, got.Attributes, got.Costs},
+		[]any{"user-7", "search", map[string]string{"ip": "own"}, costs{"": 5}})
 }
 
-func TestOnlyAListMayRepeatAsTheKeyHeader(t *testing.T) {
-	s := start(t, Options{KeyHeader: "x-api-key"}, always(allowed))
-	want(t, s.serve(request("GET", "/", "X-Api-Key", "first", "X-Api-Key", "second")).Code, 400)
-	s = start(t, Options{KeyHeader: "x-forwarded-for"}, always(allowed))
-	s.serve(request("GET", "/", "X-Forwarded-For", "first", "X-Forwarded-For", "second"))
-	want(t, s.lastRecord().Key, "first")
-}
-
-func TestACallerWithoutAKeyIsSentWithItsAddress(t *testing.T) {
-	s := start(t, Options{KeyHeader: "x-api-key"}, always(allowed))
-	s.serve(request("GET", "/"))
-	want(t, []string{s.lastRecord().Key, s.lastRecord().Attributes["ip"]}, []string{"-", "192.0.2.1"})
+func TestOnlyAPreflightMayLeaveAMissingKeyToTheNode(t *testing.T) {
+	byHeader := start(t, Options{KeyHeader: "X-API-key"}, always(allowed))
+	byFunction := start(t, Options{Key: func(r *http.Request) string { return r.Header.Get("X-Api-Key") }}, always(allowed))
+	// Each request has the key and the key header under the first site, and the key under the second.
+	for r, sent := range map[*http.Request][]string{
+		request("GET", "/", "X-Api-Key", "k"):                                             {"", "x-api-key", "k"},
+		request("GET", "/", "X-Api-Key", ""):                                              {"-", "", "-"},
+		request("OPTIONS", "/", "Origin", origin):                                         {"-", "", "-"},
+		request("POST", "/", "Origin", origin, requestMethod, "GET"):                      {"-", "", "-"},
+		preflight("/", "GET"):                                                             {"", "", ""},
+		request("OPTIONS", "/", "Origin", origin, requestMethod, "GET", "X-Api-Key", "k"): {"", "x-api-key", "k"},
+	} {
+		byHeader.serve(r)
+		byFunction.serve(r)
+		want(t, []string{byHeader.lastRecord().Key, byHeader.lastRecord().KeyHeader, byFunction.lastRecord().Key}, sent)
+	}
 }
 
 func TestAFailedCheckNeverRunsTheHandler(t *testing.T) {
@@ -154,10 +211,10 @@ func TestAFailedCheckNeverRunsTheHandler(t *testing.T) {
 		target string
 		status int
 	}{
-		"too large":                {start(t, Options{}, always(allowed)), "/" + strings.Repeat("a", 70_000), 400},
-		"second reading too large": {start(t, Options{}, always(allowed)), "/" + strings.Repeat("%2F", 30_000), 400},
-		"invalid cost":             {start(t, negative, always(allowed)), "/", 500},
-		"rejected":                 {start(t, Options{}, always(scripted.Answer{Status: 6})), "/", 500},
+		"too large":               {start(t, Options{}, always(allowed)), "/" + strings.Repeat("a", 70_000), 431},
+		"never the right headers": {start(t, Options{}, always(scripted.Answer{Status: 12})), "/", 500},
+		"invalid cost":            {start(t, negative, always(allowed)), "/", 500},
+		"rejected":                {start(t, Options{}, always(scripted.Answer{Status: 6})), "/", 500},
 	} {
 		t.Run(name, func(t *testing.T) {
 			want(t, []int{test.site.serve(request("GET", test.target)).Code, test.site.runs}, []int{test.status, 0})
@@ -192,10 +249,10 @@ func TestOnlyAnEqualCheckOfTheSameClientCountsOnce(t *testing.T) {
 	byHeader := New(s.client, Options{KeyHeader: "X-Api-Key"})
 	s.handler = s.limit(s.handler).ServeHTTP
 	want(t, len(s.serve(request("GET", "/")).Header().Values("RateLimit")), 1)
-	want(t, len(s.checked()), 1)
+	want(t, len(s.node.Records()), 1)
 
 	s.handler = byHeader(other.limit(s.handler)).ServeHTTP
 	w := s.serve(request("GET", "/"))
-	want(t, []int{len(s.checked()), len(other.checked())}, []int{1 + 2, 1})
+	want(t, []int{len(s.node.Records()), len(other.node.Records())}, []int{1 + 2, 1})
 	want(t, []int{len(w.Header().Values("RateLimit")), len(w.Header().Values("X-RateLimit-Limit"))}, []int{3, 1})
 }

@@ -47,22 +47,12 @@ func (o *observer) handleHeader(status int, header http.Header) {
 	}
 }
 
-// track counts the bytes that write sends of the body.
-func track[N int | int64](o *observer, write func() (N, error)) (N, error) {
-	isAwaited := o.isAwaited()
-	n, err := write()
-	if isAwaited {
-		o.bytesLeft -= int64(n)
-	}
-	return n, err
-}
-
 // handleEnd follows the handler, which has either returned or panicked.
 func (o *observer) handleEnd(hasReturned bool) {
 	switch {
 	case o.isUpgraded:
 	case !hasReturned:
-		o.attempt.hasError.Store(true)
+		o.attempt.handleHeader(o.outcome, http.StatusInternalServerError, http.Header{})
 	case o.bytesLeft > 0 && !o.isAwaited():
 		o.attempt.hasHungUp.Store(true)
 	}

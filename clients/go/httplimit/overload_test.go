@@ -53,7 +53,7 @@ func TestNoGuessPassesASlowNodeOrAFullClient(t *testing.T) {
 
 func TestUnansweredReservesAtALivingNodeGive503(t *testing.T) {
 	guess := startLogin(t, func(f *scripted.Frame) {
-		if f.Records[0].Op == "reserve" {
+		if f.Records[0].Op == "forward" {
 			f.ReplyEach(always(starting))
 		} else {
 			f.ReplyEach(always(allowed))
@@ -62,15 +62,17 @@ func TestUnansweredReservesAtALivingNodeGive503(t *testing.T) {
 	want(t, guess("/", 1), map[int]int{503: 1})
 }
 
-func TestUnansweredPeeksShedNoReadingOfAnAttempt(t *testing.T) {
-	guess := startLogin(t, func(f *scripted.Frame) {
-		if first := f.Records[0]; first.Endpoint == "POST /a%2Fb" {
-			f.ReplyEach(always(denied))
-		} else if first.Op != "peek" {
-			f.ReplyEach(granting)
+func TestAnUnansweredReportIsNotResentAndFailsNoRequest(t *testing.T) {
+	answer := allowed
+	answer.Token = "token"
+	s := startWithNode(t, Options{}, rlnode.Deny(), scripted.Start(t, "unix", func(f *scripted.Frame) {
+		if f.Records[0].Op == "report" {
+			f.HangUp()
+		} else {
+			f.Reply(answer)
 		}
-	})
-	want(t, guess("/a%2Fb", 1), map[int]int{429: 1})
+	}))
+	want(t, []any{s.serve(request("GET", "/")).Body.String(), len(s.recordsOf("report"))}, []any{"ran", 1})
 }
 
 func TestOnlyTheFirstAttemptsWaitForAHungNode(t *testing.T) {

@@ -31,7 +31,7 @@ func TestAQueuedCallerThatLeavesDoesNotRunAndHasNotFailed(t *testing.T) {
 		caller, err := net.Dial("tcp", server.Listener.Addr().String())
 		want(t, err, nil)
 		fmt.Fprintf(caller, "POST / HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\n\r\n%s", len(body), body)
-		s.costsOf(t, "reserve", 1)
+		s.costsOf(t, "forward", 1)
 		caller.Close()
 		want(t, s.costsOf(t, "commit", 1), []costs{{"failures": 0}})
 		server.Close()

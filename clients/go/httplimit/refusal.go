@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"rlnode"
+	"rlnode/internal/forward"
 )
 
 const (
@@ -23,9 +24,12 @@ type refusal struct {
 	detail string
 	// answer is nil unless the node or the policy has denied the request.
 	answer *rlnode.Answer
+	// isByLimit says that the node or a local limit has denied it.
+	isByLimit bool
+	lines     string
 }
 
-// A problem is the body of a refusal (RFC 9457). That of a 429 equals the node's own.
+// A problem is the body of a refusal (RFC 9457). That of a denial equals the node's own.
 type problem struct {
 	Type   string `json:"type"`
 	Title  string `json:"title"`
@@ -60,9 +64,7 @@ func (m *middleware) refuse(w http.ResponseWriter, r *http.Request, response ref
 	}
 	setDefault(header, "Cache-Control", "no-store")
 	if answer := response.answer; answer != nil {
-		if !m.omitsHeaders {
-			addLimitHeaders(header, answer)
-		}
+		addLimitHeaders(header, response.lines)
 		if wait := answer.RetryAfter; wait != rlnode.Never {
 			setDefault(header, "Retry-After", strconv.FormatInt(max(roundUp(wait, time.Second), 1), 10))
 		}
@@ -77,8 +79,8 @@ func (m *middleware) compose(header http.Header, r *http.Request, response refus
 	// An outer handler has meant these for the application's response.
 	header.Del("Cache-Control")
 	header.Del("Retry-After")
-	if m.onDenied != nil && response.status == http.StatusTooManyRequests {
-		if own := m.ownDenial(header, r, *response.answer); own != nil {
+	if m.onDenied != nil && response.isByLimit {
+		if own := m.ownDenial(header, r, response); own != nil {
 			return own.status, own.body.Bytes()
 		}
 	}
@@ -91,17 +93,17 @@ func (m *middleware) compose(header http.Header, r *http.Request, response refus
 
 // refuseError answers a request whose check has no answer.
 func (m *middleware) refuseError(w http.ResponseWriter, r *http.Request, err error) {
-	if errors.Is(err, errDotSegment) || errors.Is(err, errAmbiguousKey) || errors.Is(err, rlnode.ErrTooLarge) {
-		m.refuse(w, r, refusal{status: http.StatusBadRequest, detail: err.Error()})
+	if errors.Is(err, rlnode.ErrTooLarge) {
+		m.refuse(w, r, refusal{status: http.StatusRequestHeaderFieldsTooLarge, detail: err.Error()})
 		return
 	}
 	m.options.Logger.ErrorContext(r.Context(), "rlnode: a check failed", "error", err)
 	m.refuse(w, r, refusal{status: http.StatusInternalServerError, detail: "the rate limiter rejected the check"})
 }
 
-func denial(answer *rlnode.Answer) refusal {
+func denial(answer *rlnode.Answer, reply *forward.Reply) refusal {
 	if answer.Silence != "" && answer.LimitName != rlnode.LocalLimitName {
-		return refusal{http.StatusServiceUnavailable, "the rate limiter does not answer", answer}
+		return refusal{status: http.StatusServiceUnavailable, detail: "the rate limiter does not answer", answer: answer}
 	}
 	by, advice := "", "no wait helps"
 	if answer.LimitName != "" {
@@ -111,12 +113,17 @@ func denial(answer *rlnode.Answer) refusal {
 		advice = fmt.Sprintf("it would pass in %d ms", roundUp(answer.RetryAfter, time.Millisecond))
 	}
 	detail := fmt.Sprintf("denied%s (%s); %s", by, cmp.Or(answer.Reason, "unknown"), advice)
-	return refusal{http.StatusTooManyRequests, detail, answer}
+	status := reply.Status
+	// A local limit has no status, and the node allows a request whose turn in a queue never comes.
+	if status < http.StatusBadRequest || answer.Allowed {
+		status = http.StatusTooManyRequests
+	}
+	return refusal{status: status, detail: detail, answer: answer, isByLimit: true, lines: reply.Lines}
 }
 
 func (r refusal) problem() problem {
 	p := problem{Type: "about:blank", Title: http.StatusText(r.status), Status: r.status, Detail: r.detail}
-	if r.status != http.StatusTooManyRequests {
+	if !r.isByLimit {
 		return p
 	}
 	a := r.answer

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"reflect"
+	"slices"
 	"testing"
 	"time"
 
@@ -77,14 +78,8 @@ func (s *site) serve(r *http.Request) *httptest.ResponseRecorder {
 	return w
 }
 
-// checked returns the endpoints of the checks, without those of peeks.
-func (s *site) checked() (endpoints []string) {
-	for _, record := range s.node.Records() {
-		if record.Op == "check" {
-			endpoints = append(endpoints, record.Endpoint)
-		}
-	}
-	return endpoints
+func (s *site) recordsOf(op string) []scripted.Record {
+	return slices.DeleteFunc(s.node.Records(), func(record scripted.Record) bool { return record.Op != op })
 }
 
 func (s *site) lastRecord() scripted.Record {

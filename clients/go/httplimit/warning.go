@@ -22,12 +22,11 @@ func Fallbacks() uint64 { return fallbacks.Load() }
 // in all middleware of this process. Alert when it grows, because no node counts those requests.
 func CredentialErrors() uint64 { return credentialErrors.Load() }
 
-func (m *middleware) reportCredential(ctx context.Context, err error, now time.Time) {
-	credentialErrors.Add(1)
+// warnRefused reports that the policy has decided a request, because the node cannot serve this client.
+func (m *middleware) warnRefused(ctx context.Context, message string, err error, now time.Time) {
 	fallbacks.Add(1)
 	if requests := m.refusals.add(now); requests > 0 {
-		m.options.Logger.ErrorContext(ctx, "rlnode: a credential was refused, so the policy decides",
-			"error", err, "requests", requests)
+		m.options.Logger.ErrorContext(ctx, message, "error", err, "requests", requests)
 	}
 }
 

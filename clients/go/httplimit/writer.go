@@ -10,24 +10,47 @@ import (
 // sniffBytes is how much of a body the server reads to detect its type.
 const sniffBytes = 512
 
-// A responseWriter calls onHeader once, just before the final header leaves. Only then is it known
-// which headers the application sets itself.
+// A responseWriter adds the rate limit headers just before the final header leaves. Only then is it
+// known which headers the application sets itself.
 //
 // It has the optional methods of the server's writer. One that the wrapped writer lacks fails with
 // [http.ErrNotSupported].
 type responseWriter struct {
 	http.ResponseWriter
+	lines string
+	// onHeader, observer and reporter may be nil.
 	onHeader   func(status int)
 	observer   *observer
+	reporter   *reporter
 	isFinished bool
 }
 
 func (w *responseWriter) finishHeader(status int) {
-	if !w.isFinished {
-		w.isFinished = true
-		w.observer.handleHeader(status, w.Header())
+	if w.isFinished {
+		return
+	}
+	w.judgeHeader(status)
+	addLimitHeaders(w.Header(), w.lines)
+	if w.onHeader != nil {
 		w.onHeader(status)
 	}
+}
+
+func (w *responseWriter) judgeHeader(status int) {
+	w.isFinished = true
+	w.observer.handleHeader(status, w.Header())
+	w.reporter.handleHeader(status, w.Header())
+}
+
+// track counts the bytes that write sends of the body.
+func track[N int | int64](w *responseWriter, write func() (N, error)) (N, error) {
+	isAwaited := w.observer.isAwaited()
+	n, err := write()
+	if isAwaited {
+		w.observer.bytesLeft -= int64(n)
+	}
+	w.reporter.handleBody(int64(n))
+	return n, err
 }
 
 func (w *responseWriter) WriteHeader(status int) {
@@ -40,12 +63,12 @@ func (w *responseWriter) WriteHeader(status int) {
 
 func (w *responseWriter) Write(b []byte) (int, error) {
 	w.finishHeader(http.StatusOK)
-	return track(w.observer, func() (int, error) { return w.ResponseWriter.Write(b) })
+	return track(w, func() (int, error) { return w.ResponseWriter.Write(b) })
 }
 
 func (w *responseWriter) WriteString(s string) (int, error) {
 	w.finishHeader(http.StatusOK)
-	return track(w.observer, func() (int, error) { return io.WriteString(w.ResponseWriter, s) })
+	return track(w, func() (int, error) { return io.WriteString(w.ResponseWriter, s) })
 }
 
 // ReadFrom lets the server send a file without copying it.
@@ -59,7 +82,7 @@ func (w *responseWriter) ReadFrom(r io.Reader) (int64, error) {
 			return first, err
 		}
 	}
-	rest, err := track(w.observer, func() (int64, error) {
+	rest, err := track(w, func() (int64, error) {
 		if from, ok := w.ResponseWriter.(io.ReaderFrom); ok {
 			return from.ReadFrom(r)
 		}
@@ -82,8 +105,7 @@ func (w *responseWriter) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	conn, buffers, err := http.NewResponseController(w.ResponseWriter).Hijack()
 	if err == nil && !w.isFinished {
 		// The application now writes its own response, and may still be reading the header map.
-		w.isFinished = true
-		w.observer.handleHeader(http.StatusSwitchingProtocols, w.Header())
+		w.judgeHeader(http.StatusSwitchingProtocols)
 	}
 	return conn, buffers, err
 }

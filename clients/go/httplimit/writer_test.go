@@ -62,6 +62,14 @@ func TestTheApplicationsOwnHeadersStay(t *testing.T) {
 	want(t, response.Header.Values("RateLimit"), []string{`"upstream";r=1`, `"per-key";r=99;t=1`})
 }
 
+func TestAHeaderOfTheApplicationKeepsOutOnlyItsFamily(t *testing.T) {
+	answer := allowed
+	answer.Lines = []string{"ratelimit-limit", "100", "x-ratelimit-limit", "100"}
+	s := start(t, Options{}, always(answer))
+	s.handler = func(w http.ResponseWriter, _ *http.Request) { w.Header().Set("RateLimit-Reset", "1") }
+	want(t, s.serve(request("GET", "/")).Header(), http.Header{"Ratelimit-Reset": {"1"}, "X-Ratelimit-Limit": {"100"}})
+}
+
 func TestAResponseControllerReachesTheServer(t *testing.T) {
 	proceed, result := make(chan struct{}), make(chan error, 1)
 	fetch(t, context.Background(), func(w http.ResponseWriter, _ *http.Request) {

@@ -19,9 +19,11 @@ function keepAddresses() {
 }
 /** The caller's address. On a unix socket, there is one only if a proxy names it. */
 function addressOf(request) {
-    const { ip } = request;
-    if (ip)
-        return withoutPort(ip);
+    const reported = request.ip;
+    if (reported) {
+        const ip = withoutPort(reported);
+        return mayBeLocalProxy(request, ip) ? (forwardedAddress(request.headers, ip) ?? ip) : ip;
+    }
     const { server } = request.socket;
     // An HTTP/2 stream that has ended no longer knows its server.
     if (!server)
@@ -32,14 +34,21 @@ function addressOf(request) {
     const forwarded = isUnix ? forwardedAddress(request.headers) : undefined;
     return forwarded ?? (typeof own === "string" ? undefined : LOST_ADDRESS);
 }
+function mayBeLocalProxy(request, ip) {
+    if (request.headers["x-forwarded-for"] === undefined || !LOOPBACK.test(ip))
+        return false;
+    return request.app ? !request.app.get("trust proxy") : request.ips === undefined;
+}
 /**
  * The entry that a proxy on this host has added. No node reads the result as an address, so a forged
  * entry selects a bucket, but never an exemption.
  */
-function forwardedAddress(headers) {
+function forwardedAddress(headers, peer) {
     const entries = String(headers["x-forwarded-for"] ?? "").split(",");
     const ip = withoutPort(entries.map((it) => it.trim()).findLast((it) => it !== "") ?? "");
-    return (0, node_net_1.isIP)(ip) === 0 ? undefined : `unix:${addressKey(ip)}`;
+    return (0, node_net_1.isIP)(ip) === 0 || ip === peer || `::ffff:${ip}` === peer
+        ? undefined
+        : `unix:${addressKey(ip)}`;
 }
 /** Some proxies forward the caller's port, which differs for each connection. */
 function withoutPort(ip) {
@@ -68,6 +77,7 @@ function addressKey(ip) {
 function canonicalIpv6(ip) {
     return new URL(`http://[${ip}]`).hostname.slice(1, -1);
 }
+const LOOPBACK = /^(?:::ffff:)?127\.|^::1$/i;
 const LOST_ADDRESS = "0.0.0.0";
 /** IPv4-mapped addresses, and those of NAT64 (RFC 6052). */
 const IPV4_PREFIXES = ["0:0:0:0:0:ffff", "64:ff9b:0:0:0:0"];

@@ -1,44 +1,49 @@
 "use strict";
-// Turns an HTTP request into its checks (docs/connect/middleware.md#the-check).
+// Adds the check that the options describe to an HTTP request
+// (docs/connect/middleware.md#the-check).
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.CheckReader = void 0;
+exports.isSameCheck = isSameCheck;
+exports.localKeyOf = localKeyOf;
+exports.isEmpty = isEmpty;
+const node_util_1 = require("node:util");
 const caller_js_1 = require("./caller.js");
-const header_key_js_1 = require("./header-key.js");
-const path_js_1 = require("./path.js");
-const request_js_1 = require("./request.js");
+const forward_js_1 = require("./forward.js");
 class CheckReader {
     #sources;
     #keyHeader;
     #hasFunctions;
-    #pathIgnores;
-    /** `ignoresCase` describes the router. Any router may ignore a trailing slash. */
-    constructor(sources, ignoresCase) {
+    constructor(sources) {
         const { key, endpoint, attributes, cost } = sources;
         this.#sources = sources;
-        this.#keyHeader = key && typeof key !== "function" ? key.header.toLowerCase() : undefined;
+        this.#keyHeader = key && typeof key !== "function" ? key.header.toLowerCase() : "";
         this.#hasFunctions = typeof key === "function" || [endpoint, attributes, cost].some(Boolean);
-        this.#pathIgnores = ignoresCase ? "case,slash" : "slash";
     }
     /**
-     * Returns a check for each reading of the path. Only the application's functions make that a
-     * promise, because each `await` shows in the profile of a request.
+     * Only the application's functions make the result a promise, because each `await` shows in the
+     * profile of a request.
      */
-    read(request, targets, isPreflight) {
-        const ip = (0, caller_js_1.addressOf)(request);
+    read(request, route, isPreflight) {
+        const address = (0, caller_js_1.addressOf)(request) ?? "";
         const complete = (own) => {
-            let key = this.#keyHeader === undefined ? own.key : (0, header_key_js_1.headerKey)(request, this.#keyHeader);
-            if (isEmpty(key) && ip && (this.#sources.key === undefined || isPreflight))
-                key = (0, caller_js_1.addressKey)(ip);
-            const endpoints = own.endpoint == null ? endpointsOf(request.method, targets) : [own.endpoint];
-            const attributes = this.#attributesOf(ip, own);
-            return endpoints.map((endpoint) => ({
-                key: isEmpty(key) ? "-" : key,
-                endpoint,
-                attributes,
+            const claim = this.#keyHeader === "" ? undefined : request.headers[this.#keyHeader];
+            const missing = this.#sources.key === undefined || isPreflight ? "" : NO_KEY;
+            const key = claim !== undefined ? "" : isEmpty(own.key) ? missing : own.key;
+            return {
+                key,
+                keyHeader: claim === undefined ? "" : this.#keyHeader,
+                localKey: claim === undefined ? key : localKeyOf(this.#keyHeader, String(claim)),
+                endpoint: own.endpoint ?? "",
+                attributes: own.attributes,
                 cost: own.cost,
                 details: true,
-                headers: true,
-            }));
+                method: request.method,
+                path: route.path,
+                query: route.query,
+                address,
+                notes: route.otherPaths.map((it) => ["path", it]),
+                request,
+            };
         };
         return this.#hasFunctions ? this.#callFunctions(request).then(complete) : complete({});
     }
@@ -51,23 +56,32 @@ class CheckReader {
             cost: cost && (await cost(request)),
         };
     }
-    #attributesOf(ip, own) {
-        const attributes = ip ? { ip } : {};
-        if (own.attributes)
-            Object.assign(attributes, own.attributes);
-        if (own.endpoint == null && Object.keys(attributes).length < request_js_1.ATTRIBUTES_MAX)
-            attributes["path-ignores"] ??= this.#pathIgnores;
-        return attributes;
-    }
 }
 exports.CheckReader = CheckReader;
-function endpointsOf(method, targets) {
-    const endpoints = [];
-    for (const target of targets)
-        endpoints.push(...(0, path_js_1.routedEndpoints)(method, target));
-    return endpoints;
+/** Whether two middlewares describe the same check of a request, apart from its path. */
+function isSameCheck(outer, inner) {
+    const partsOf = (it) => [
+        [it.localKey, isCredential(it.keyHeader), it.address, it.query, { ...it.attributes }, it.cost],
+        isEmpty(it.endpoint) ? { method: it.method } : it.endpoint,
+    ];
+    if (!(0, node_util_1.isDeepStrictEqual)(partsOf(outer), partsOf(inner)))
+        return false;
+    // Middleware in between may have put a verified user in place of the caller's claim.
+    const { sent, keyHeader } = outer;
+    return !sent || (0, node_util_1.isDeepStrictEqual)(sent.lines, (0, forward_js_1.chooseLines)(inner.request, sent.list, keyHeader));
+}
+/** Each spelling of one credential would otherwise have a bucket in a local limit. */
+function localKeyOf(name, value) {
+    const token = isCredential(name) ? CREDENTIAL.exec(value)?.[1] : undefined;
+    return token ?? (value.trim() || NO_KEY);
+}
+/** Whether the node drops a scheme from this header. */
+function isCredential(name) {
+    return name.endsWith("authorization");
 }
 /** A value of another type is not empty, so that the check refuses it. */
-function isEmpty(key) {
-    return key === null || key === undefined || key.length === 0;
+function isEmpty(value) {
+    return value === null || value === undefined || value.length === 0;
 }
+const NO_KEY = "-";
+const CREDENTIAL = /^(?:bearer|token|basic)\s+(?:token=)?"?([^\s,;"]+)/i;

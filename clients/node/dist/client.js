@@ -10,9 +10,11 @@ exports.withVerdict = withVerdict;
 const node_assert_1 = __importDefault(require("node:assert"));
 const promises_1 = require("node:timers/promises");
 const address_js_1 = require("./address.js");
+const caller_js_1 = require("./caller.js");
 const credentials_js_1 = require("./credentials.js");
 const dialer_js_1 = require("./dialer.js");
 const failover_js_1 = require("./failover.js");
+const forward_js_1 = require("./forward.js");
 const local_limit_js_1 = require("./local-limit.js");
 const pooler_js_1 = require("./pooler.js");
 const reply_js_1 = require("./reply.js");
@@ -37,6 +39,7 @@ class Client {
     #isPadded;
     #maxWaitUs;
     #onSilence;
+    #headerList;
     /**
      * Whether the application has not chosen a policy.
      *
@@ -112,27 +115,16 @@ class Client {
         return encoded.map((it) => it instanceof types_js_1.CheckError ? it : (results[next++] ?? node_assert_1.default.fail("each check has a result")));
     }
     /** Decides like {@link check}, and holds the cost and any slots until they are settled. */
-    reserve(key, options = {}) {
-        return this.#reserve(key, options, false);
-    }
-    /**
-     * Like {@link reserve}, but the policy answers only in an outage, even with a fixed time-out.
-     *
-     * @internal
-     */
-    reserveStrictly(key, options) {
-        return this.#reserve(key, options, true);
-    }
-    async #reserve(key, options, isStrict) {
+    async reserve(key, options = {}) {
         const { cost = 1 } = options;
         const encoded = (0, request_js_1.encodeReserve)(key, { ...options, cost }, this.#maxWaitUs);
         const estimate = (0, request_js_1.byUnit)(cost);
-        const send = (settlement, op) => isStrict && op === "commit" ? this.#commitStrictly(settlement) : this.#settle(settlement);
+        const send = (settlement) => this.#settle(settlement);
         const withoutId = (answer) => {
             const granted = answer.allowed ? Object.fromEntries(estimate) : {};
             return new reservation_js_1.Reservation({ answer, id: null, granted, ttlMs: null }, send);
         };
-        const delivery = await this.#send([encoded], isStrict ? "strict" : "plain");
+        const delivery = await this.#send([encoded], "plain");
         if (delivery instanceof sender_js_1.Overload)
             return withoutId(this.#fallBack(encoded, delivery.silence, "deny"));
         const record = soleRecord(delivery);
@@ -172,20 +164,53 @@ class Client {
             dialer.close();
     }
     /**
-     * Like {@link check}, but it shares frames under a fixed time-out too.
+     * Forwards a request for a middleware. A plain {@link Answer} means that no node has decided.
+     * A check shares frames under a fixed time-out too. A reserve reaches the policy only in an outage.
      *
      * @internal
      */
-    checkPooled(check) {
-        return this.#call("check", check.key, check, true);
+    forward(forward, hasAllHeaders = false) {
+        return new Promise((resolve, reject) => {
+            const list = hasAllHeaders ? undefined : this.#headerList;
+            const check = (0, forward_js_1.encodeForward)(forward, list, this.#maxWaitUs);
+            if (!forward.reserve) {
+                this.#pooler.send(check, { resolve, reject }, !this.#isPadded);
+                return;
+            }
+            void this.#send([check], "strict").then((delivery) => {
+                const result = this.#resultOf(delivery, 0, check);
+                if (result instanceof types_js_1.CheckError)
+                    reject(result);
+                else
+                    resolve(result);
+            });
+        });
     }
     /**
-     * Denies a check after the error `busy`, because a flood must not reach the policy.
+     * Decides a forwarded request after an error. An overload denies it, because a flood must not
+     * reach the policy.
      *
      * @internal
      */
-    denyOverload(check) {
-        return this.#fallBack((0, request_js_1.encodeCheck)(check, this.#maxWaitUs), "overloaded", "deny");
+    decideWithoutNode(forward, silence) {
+        const check = (0, forward_js_1.encodeForward)(forward, this.#headerList, this.#maxWaitUs);
+        return this.#fallBack(check, silence, silence === "overloaded" ? "deny" : this.#onSilence);
+    }
+    /**
+     * The handle for the grant of a forwarded request.
+     *
+     * @internal
+     */
+    reservationOf(answer, { id, ttlMs }) {
+        return new reservation_js_1.Reservation({ answer, id, granted: {}, ttlMs }, (settlement, op) => op === "commit" ? this.#commitStrictly(settlement) : this.#settle(settlement));
+    }
+    /**
+     * Sends a report at once and only once, because a second one would count the response again.
+     *
+     * @internal
+     */
+    report(report) {
+        void this.#sender.settle(report);
     }
     /**
      * Answers by the policy, as if the node were unreachable. Use it after the error `credential`.
@@ -199,7 +224,8 @@ class Client {
     #call(op, key, options, mayShare) {
         return new Promise((resolve, reject) => {
             const check = (0, request_js_1.encodeCall)(op, key, options ?? {}, this.#maxWaitUs);
-            this.#pooler.send(check, { resolve, reject }, mayShare && !this.#isPadded);
+            const caller = { resolve: resolve, reject };
+            this.#pooler.send(check, caller, mayShare && !this.#isPadded);
         });
     }
     #send(checks, manner) {
@@ -252,7 +278,13 @@ class Client {
         const answer = outcome.answers[index] ?? node_assert_1.default.fail("a reply has an answer for each check");
         if (answer === reply_js_1.STATUS_STARTING)
             return this.#fallBack(check, "starting");
-        return typeof answer === "number" ? (0, reply_js_1.statusError)(answer) : answer;
+        if (answer === reply_js_1.STATUS_OTHER_HEADERS)
+            this.#headerList = undefined;
+        if (typeof answer === "number")
+            return (0, reply_js_1.statusError)(answer);
+        if ("list" in answer && answer.list)
+            this.#headerList = answer.list;
+        return answer;
     }
     #fallBack(check, silence, policy = this.#onSilence) {
         const answer = {
@@ -274,7 +306,8 @@ class Client {
         };
         if (typeof policy === "string")
             return answer;
-        const verdict = policy.decide(check.op, (0, request_js_1.keyOf)(check), check.requests, nowMs(), check.ip);
+        const { key, requests, ip } = localViewOf(check);
+        const verdict = policy.decide(check.op, key, requests, nowMs(), ip);
         return withVerdict(answer, verdict, check.wantsDetails);
     }
 }
@@ -292,6 +325,18 @@ function withVerdict(answer, verdict, wantsDetails) {
         details: wantsDetails ? [{ ...verdict, shadow: false }] : [],
     };
 }
+/** What a local limit counts. */
+function localViewOf(check) {
+    const { forward, requests, ip } = check;
+    if (!forward)
+        return { key: (0, request_js_1.keyOf)(check), requests, ip };
+    const { localKey, address, notes } = forward;
+    return {
+        key: Buffer.from(localKey.length > 0 ? localKey : (0, caller_js_1.addressKey)(address) || "-"),
+        requests: notes.some(([name]) => name === "paid") ? 0 : requests,
+        ip: ip ?? (address || undefined),
+    };
+}
 /** The record of a frame with one request. Throws the {@link CheckError} of a refused one. */
 function soleRecord(outcome) {
     if (outcome instanceof types_js_1.CheckError)
@@ -303,7 +348,7 @@ function soleRecord(outcome) {
     const record = outcome.answers[0] ?? node_assert_1.default.fail("a reply has an answer for each check");
     if (typeof record === "number")
         throw (0, reply_js_1.statusError)(record);
-    return record;
+    return "answer" in record ? node_assert_1.default.fail("only a forwarded request has such an answer") : record;
 }
 function settledOf({ units = [] }, record) {
     const { settled, unknownCosts = 0 } = record;

@@ -16,16 +16,12 @@ declare global {
 }
 /** The settings of {@link rateLimit}. */
 export type RateLimitOptions = LimitOptions<Request>;
-/**
- * Returns middleware that checks each request, sets the rate limit headers and answers denials.
- *
- * The default endpoint is in lower case, because each express router ignores case by default,
- * whatever the settings of its application.
- */
+/** Returns middleware that checks each request, sets the rate limit headers and answers denials. */
 export declare function rateLimit(options?: RateLimitOptions): RequestHandler;
 /**
  * Returns a listener for a server's event `upgrade`, which passes each WebSocket handshake through
  * the middleware and routes of `app`. A route recognises it by `request.upgrade`, and accepts it on
- * `request.socket`. Any response closes the connection.
+ * `request.socket`. A request with a body is served without its upgrade. Any response closes the
+ * connection.
  */
 export declare function routeUpgrades(app: RequestListener): (request: IncomingMessage, socket: Duplex, head: Buffer) => void;

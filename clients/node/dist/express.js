@@ -11,32 +11,20 @@ const watch_js_1 = require("./watch.js");
 var middleware_js_2 = require("./middleware.js");
 Object.defineProperty(exports, "credentialErrors", { enumerable: true, get: function () { return middleware_js_2.credentialErrors; } });
 Object.defineProperty(exports, "fallbacks", { enumerable: true, get: function () { return middleware_js_2.fallbacks; } });
-/**
- * Returns middleware that checks each request, sets the rate limit headers and answers denials.
- *
- * The default endpoint is in lower case, because each express router ignores case by default,
- * whatever the settings of its application.
- */
+/** Returns middleware that checks each request, sets the rate limit headers and answers denials. */
 function rateLimit(options = {}) {
-    const gate = new middleware_js_1.Gate(options.client ?? new client_js_1.Client(), options, true);
+    const gate = new middleware_js_1.Gate(options.client ?? new client_js_1.Client(), options);
     return (request, response, next) => {
         makeDictionary(request);
-        // Unlike `originalUrl`, this is what the router matches, after its parsing and any rewrite.
-        const target = (request.baseUrl + request.path).toLowerCase();
-        // express-ws appends a segment to the path that the caller has sent.
-        const isAppended = target.endsWith(EXPRESS_WS_SUFFIX) && (0, watch_js_1.isFromExpressWs)(request);
-        const others = isAppended ? [target.slice(0, -EXPRESS_WS_SUFFIX.length)] : [];
         gate
-            .rule(request, { raw: response, getHeaders: () => response.getHeaders() }, target, ...others)
-            .then(({ answer, headers, refusal, handleResponse }) => {
+            .rule(request, { raw: response, getHeaders: () => response.getHeaders() }, routeOf(request))
+            .then(({ answer, refusal }) => {
             request.rlnode = answer;
             // Other middleware, such as a time-out, may have responded during the wait.
             if (response.headersSent)
                 return;
-            for (const [name, value] of Object.entries(headers))
+            for (const [name, value] of Object.entries(refusal?.headers ?? {}))
                 response.setHeader(name, value);
-            if (handleResponse)
-                response.once("finish", () => handleResponse(response.statusCode, response.getHeaders()));
             if (refusal)
                 response.status(refusal.status).end(refusal.body);
             else
@@ -44,6 +32,18 @@ function rateLimit(options = {}) {
         })
             .catch(next);
     };
+}
+/** Unlike `originalUrl`, this is what the router matches, after its parsing and any rewrite. */
+function routeOf(request) {
+    const { baseUrl, path: rest, url } = request;
+    // A mount that takes the whole path leaves a slash, even if the caller has sent none.
+    const isWhole = rest === "/" && baseUrl !== "" && !/^[^?#]*\/(?:[?#]|$)/.test(request.originalUrl);
+    const path = isWhole ? baseUrl : baseUrl + rest;
+    const query = /^[^?#]*(\?[^#]*)/.exec(url)?.[1] ?? "";
+    // express-ws appends a segment to the path that the caller has sent.
+    const isAppended = path.endsWith(EXPRESS_WS_SUFFIX) && (0, watch_js_1.isFromExpressWs)(request);
+    const otherPaths = isAppended ? [path.slice(0, -EXPRESS_WS_SUFFIX.length)] : [];
+    return { path, query, otherPaths };
 }
 /**
  * express replaces the prototype of each request, which then gets a new hidden class in V8 with every
@@ -58,7 +58,8 @@ function makeDictionary(request) {
 /**
  * Returns a listener for a server's event `upgrade`, which passes each WebSocket handshake through
  * the middleware and routes of `app`. A route recognises it by `request.upgrade`, and accepts it on
- * `request.socket`. Any response closes the connection.
+ * `request.socket`. A request with a body is served without its upgrade. Any response closes the
+ * connection.
  */
 function routeUpgrades(app) {
     return (request, _socket, head) => {
@@ -77,9 +78,35 @@ function routeUpgrades(app) {
             socket.destroy();
             return;
         }
+        const { "content-length": length = 0, "transfer-encoding": coding } = request.headers;
+        const hasBody = Number(length) > 0 || coding !== undefined;
+        if (hasBody && !PARSES_UPGRADE_BODY) {
+            response.detachSocket(socket);
+            serveWithoutUpgrade(request, socket);
+            return;
+        }
         socket.on("drain", () => response.emit("drain"));
         response.once("finish", () => socket.destroySoon());
+        // The parsers of express skip the body of an upgrade.
+        if (hasBody)
+            Object.assign(request, { upgrade: false });
         app(request, response);
     };
 }
+/**
+ * An older Node.js does not parse the body of a request that offers an upgrade, as Java's client does
+ * with `h2c`. The server therefore reads the request again, without that offer.
+ */
+function serveWithoutUpgrade(request, socket) {
+    const { method = "", url = "", httpVersion, rawHeaders } = request;
+    let head = `${method} ${url} HTTP/${httpVersion}\r\nConnection: close\r\n`;
+    for (let at = 0; at < rawHeaders.length; at += 2) {
+        const [name = "", value = ""] = rawHeaders.slice(at, at + 2);
+        if (!/^(?:upgrade|connection)$/i.test(name))
+            head += `${name}: ${value}\r\n`;
+    }
+    socket.unshift(Buffer.from(`${head}\r\n`, "latin1"));
+    socket.server?.emit("encrypted" in socket ? "secureConnection" : "connection", socket);
+}
 const EXPRESS_WS_SUFFIX = ".websocket";
+const PARSES_UPGRADE_BODY = parseInt(process.versions.node) >= 26;

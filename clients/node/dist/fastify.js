@@ -2,6 +2,7 @@
 // The entry point `rlnode/fastify`, for fastify 5.
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.rateLimit = exports.fallbacks = exports.credentialErrors = void 0;
+const node_querystring_1 = require("node:querystring");
 const client_js_1 = require("./client.js");
 const middleware_js_1 = require("./middleware.js");
 var middleware_js_2 = require("./middleware.js");
@@ -12,11 +13,11 @@ Object.defineProperty(exports, "fallbacks", { enumerable: true, get: function ()
  * and answers denials. It closes its client with the server, unless the options supply one.
  */
 const rateLimit = (app, options, done) => {
-    const { targetOf, ignoresCase } = routerView(app.initialConfig);
+    const routeOf = routerView(app.initialConfig);
     let client, gate;
     try {
         client = options.client ?? new client_js_1.Client();
-        gate = new middleware_js_1.Gate(client, options, ignoresCase);
+        gate = new middleware_js_1.Gate(client, options);
     }
     catch (error) {
         done(error);
@@ -38,16 +39,12 @@ const rateLimit = (app, options, done) => {
     }
     // With a callback, the handler runs only after `next`, however long a denial takes to send.
     const hook = (request, reply, next) => {
-        const target = targetOf(request.url);
         gate
-            .rule(request, reply, target, ...withEmptyParameters(target, request.params))
-            .then(({ answer, headers, refusal, handleResponse }) => {
+            .rule(request, reply, routeOf(request))
+            .then(({ answer, refusal }) => {
             request.rlnode = answer;
-            reply.headers(headers);
-            if (handleResponse)
-                reply.raw.once("finish", () => handleResponse(reply.statusCode, reply.getHeaders()));
             if (refusal)
-                reply.code(refusal.status).send(refusal.body);
+                reply.code(refusal.status).headers(refusal.headers).send(refusal.body);
             else
                 next();
         })
@@ -65,7 +62,7 @@ Object.assign(exports.rateLimit, {
     [Symbol.for("skip-override")]: true,
     [Symbol.for("plugin-meta")]: { name: "rlnode", fastify: "5.x" },
 });
-/** `targetOf` spells a URL as the router compares it. */
+/** Returns a function that splits a request's URL as the router does. */
 function routerView(config) {
     // The router's settings have two places, and the unused one may report the defaults.
     const places = [
@@ -74,15 +71,17 @@ function routerView(config) {
     ];
     const ignoresCase = places.some((place) => place.caseSensitive === false);
     const delimiter = places.some((place) => place.useSemicolonDelimiter) ? /[?#;]/ : /[?#]/;
-    const targetOf = (url) => {
+    return ({ url, params }) => {
         // The router drops the scheme and the host first, whatever delimiters the host contains.
         const relative = url.startsWith("/") ? url : url.replace(/^https?:\/\/[^/?#]*(?=\/)/i, "");
         const end = relative.search(delimiter);
-        const sent = end < 0 ? relative : relative.slice(0, end);
-        const path = sent.includes("%") ? sent.split("%25").map(decodeIfValid).join("%25") : sent;
-        return ignoresCase ? path.toLowerCase() : path;
+        const path = end < 0 ? relative : relative.slice(0, end);
+        const otherPaths = withEmptyParameters(path, params);
+        // The node ignores only the case of ASCII, but this router also takes the Kelvin sign for `k`.
+        if (ignoresCase && /%[89a-f]|[^ -~]/i.test(path))
+            otherPaths.push(inLowerCase(path));
+        return { path, query: end < 0 ? "" : `?${relative.slice(end + 1)}`, otherPaths };
     };
-    return { targetOf, ignoresCase };
 }
 /** The router takes empty segments for a parameter, but the normal form would drop them. */
 function withEmptyParameters(target, params) {
@@ -95,11 +94,7 @@ function withEmptyParameters(target, params) {
     const readings = new Set([inner, inner.replace(/\/$/, "/-")]);
     return isFilled ? [...readings].filter((it) => it !== target) : [];
 }
-function decodeIfValid(text) {
-    try {
-        return decodeURI(text);
-    }
-    catch {
-        return text;
-    }
+function inLowerCase(path) {
+    const decoded = path.replace(/(?:%[89a-f][\da-f])+/gi, (it) => (0, node_querystring_1.unescape)(it));
+    return decoded.toLowerCase().replace(/[^ -~]+/g, (it) => (0, node_querystring_1.escape)(it));
 }

@@ -130,7 +130,7 @@ class Link {
             this.#handleNotice(frame, waitMs);
             return;
         }
-        const reply = (0, reply_js_1.decodeReply)(bytes);
+        const reply = (0, reply_js_1.decodeReply)(bytes, frame.checks);
         if (reply?.kind === "error" && reply.code === reply_js_1.ERROR_NEEDS_PADDING && !frame.isPadded) {
             this.#settings.isPadded = true;
             this.#transmit(id, frame);

@@ -7,7 +7,7 @@ export declare class LocalFailures {
     /** Returns a denial if `name` has used up its failures. */
     denial(name: string, nowMs: number): Verdict | undefined;
 }
-/** Names an entry. Routers may ignore case and trailing slashes, so the name does too. */
+/** Names an entry. Routers may ignore escapes, case and extra slashes, so the name does too. */
 export declare function entryName(addressKey: string, endpoint: Bytes): string;
 /** With the bound on a name, the table stays within a few megabytes. */
 export declare const ENTRIES_MAX = 10000;

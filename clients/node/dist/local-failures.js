@@ -4,6 +4,7 @@
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.ENTRIES_MAX = exports.LocalFailures = void 0;
 exports.entryName = entryName;
+const node_querystring_1 = require("node:querystring");
 /** The recent failures of each address at each endpoint. */
 class LocalFailures {
     /** They are in the order in which they end. */
@@ -40,18 +41,16 @@ class LocalFailures {
     }
 }
 exports.LocalFailures = LocalFailures;
-/** Names an entry. Routers may ignore case and trailing slashes, so the name does too. */
+/** Names an entry. Routers may ignore escapes, case and extra slashes, so the name does too. */
 function entryName(addressKey, endpoint) {
-    const bytes = Buffer.from(endpoint);
-    const end = bytes.findLastIndex((byte) => byte !== SLASH) + 1;
-    const path = bytes.toString("latin1", 0, Math.min(end, PART_BYTES_MAX));
+    const folded = (0, node_querystring_1.unescape)(Buffer.from(endpoint).toString()).toLowerCase().replace(/\/+/g, "/");
+    const path = Buffer.from(folded.replace(/\/$/, "")).toString("latin1", 0, PART_BYTES_MAX);
     // A framework that trusts its proxy takes any text for an address.
     const address = Buffer.from(addressKey).toString("latin1", 0, PART_BYTES_MAX);
-    return `${address}\n${path.replace(/[A-Z]+/g, (it) => it.toLowerCase())}`;
+    return `${address}\n${path}`;
 }
 const FAILURES_MAX = 5;
 const PERIOD_MS = 60_000;
 /** With the bound on a name, the table stays within a few megabytes. */
 exports.ENTRIES_MAX = 10_000;
 const PART_BYTES_MAX = 256;
-const SLASH = 0x2f;

@@ -1,9 +1,8 @@
-import { type CheckSources, type From, type HttpRequest } from "./checks.js";
+import { type CheckSources, type From, type HttpRequest, type Route } from "./checks.js";
 import { type Client } from "./client.js";
-import { type OwnHeaders } from "./cors.js";
 import { type OutcomeOptions, type Reply } from "./outcome.js";
-import { type Headers, type OwnRefusal, type Refusal } from "./responses.js";
-import { type Answer, type Check, CheckError } from "./types.js";
+import { type OwnRefusal, type Refusal } from "./responses.js";
+import { type Answer } from "./types.js";
 /** How a request becomes a check. A function may be async, and its errors go to the framework. */
 export interface LimitOptions<Request> extends CheckSources<Request> {
     /** The default is a `new Client()`. */
@@ -12,7 +11,7 @@ export interface LimitOptions<Request> extends CheckSources<Request> {
     skip?: From<Request, boolean> | undefined;
     /** Counts failures, and holds slots until the response ends. */
     outcome?: OutcomeOptions | undefined;
-    /** Returns the response in place of a 429. If it fails, the standard refusal is sent. */
+    /** Returns the response in place of a denial. If it fails, the standard refusal is sent. */
     onDenied?: ((request: Request, answer: Answer) => OwnRefusal | Promise<OwnRefusal>) | undefined;
     /** `false` leaves out `RateLimit*` and `X-RateLimit-*`. A refusal keeps `Retry-After`. */
     headers?: boolean | undefined;
@@ -23,11 +22,8 @@ export interface LimitOptions<Request> extends CheckSources<Request> {
 export interface Ruling {
     /** Absent if the request was skipped or its check is invalid. */
     answer?: Answer;
-    headers: Headers;
     /** The response to send instead of running the application. */
     refusal?: Refusal;
-    /** Present if the middleware wants to see the application's response. */
-    handleResponse?: (status: number, headers: OwnHeaders) => void;
 }
 /** The property for what has admitted a request. A `WeakMap` would burden the garbage collector. */
 export declare const PASSED: unique symbol;
@@ -43,14 +39,10 @@ export declare function credentialErrors(): number;
 /** The state of one middleware. */
 export declare class Gate<Request extends HttpRequest> {
     #private;
-    /** `ignoresCase` describes the router. */
-    constructor(client: Client, options: LimitOptions<Request>, ignoresCase: boolean);
+    constructor(client: Client, options: LimitOptions<Request>);
     /**
-     * Checks a request, and waits for its turn if a limit queues it. `targets` are its path as the
-     * router compares it, and any further readings. Rejects if the node rejects the check, or
-     * if an option's function fails or returns an invalid value.
+     * Forwards a request, and waits for its turn if a limit queues it. Rejects if the node rejects the
+     * check, or if an option's function fails or returns an invalid value.
      */
-    rule(request: Request, reply: Reply, ...targets: [string, ...string[]]): Promise<Ruling>;
+    rule(request: Request, reply: Reply, route: Route): Promise<Ruling>;
 }
-/** Returns the first reading that meets the limits of all, or else all. */
-export declare function choose(readings: Check[], peeked: (Answer | CheckError)[]): Check[];

@@ -1,24 +1,19 @@
 "use strict";
 // What the express middleware and the fastify plugin share: the rules of
 // docs/connect/middleware.md.
-var __importDefault = (this && this.__importDefault) || function (mod) {
-    return (mod && mod.__esModule) ? mod : { "default": mod };
-};
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.Gate = exports.PASSED = void 0;
 exports.handleException = handleException;
 exports.fallbacks = fallbacks;
 exports.credentialErrors = credentialErrors;
-exports.choose = choose;
-const node_assert_1 = __importDefault(require("node:assert"));
-const promises_1 = require("node:timers/promises");
-const node_util_1 = require("node:util");
 const caller_js_1 = require("./caller.js");
 const checks_js_1 = require("./checks.js");
 const client_js_1 = require("./client.js");
 const cors_js_1 = require("./cors.js");
 const local_failures_js_1 = require("./local-failures.js");
 const outcome_js_1 = require("./outcome.js");
+const reply_js_1 = require("./reply.js");
+const reports_js_1 = require("./reports.js");
 const request_js_1 = require("./request.js");
 const responses_js_1 = require("./responses.js");
 const types_js_1 = require("./types.js");
@@ -58,166 +53,165 @@ class Gate {
     #silences = { requests: 0, warnAtMs: -Infinity };
     #refusals = { requests: 0, warnAtMs: -Infinity };
     #repeatAtMs = new Map();
-    #check = (check) => this.#client.checkPooled(check);
-    /** `ignoresCase` describes the router. */
-    constructor(client, options, ignoresCase) {
+    constructor(client, options) {
         if (options.outcome)
             (0, outcome_js_1.validateOutcome)(options.outcome);
         this.#client = client;
         this.#options = options;
-        this.#reader = new checks_js_1.CheckReader(options, ignoresCase);
+        this.#reader = new checks_js_1.CheckReader(options);
         (0, caller_js_1.keepAddresses)();
     }
     /**
-     * Checks a request, and waits for its turn if a limit queues it. `targets` are its path as the
-     * router compares it, and any further readings. Rejects if the node rejects the check, or
-     * if an option's function fails or returns an invalid value.
+     * Forwards a request, and waits for its turn if a limit queues it. Rejects if the node rejects the
+     * check, or if an option's function fails or returns an invalid value.
      */
-    async rule(request, reply, ...targets) {
+    async rule(request, reply, route) {
         const { client, skip, outcome } = this.#options;
         if (skip && (await skip(request)))
-            return { headers: {} };
-        const call = (0, cors_js_1.crossOriginCall)(request.method, request.headers, targets[0]);
+            return {};
+        const call = (0, cors_js_1.crossOriginCall)(request.method, request.headers, route.path);
+        const read = this.#reader.read(request, route, call?.isPreflight ?? false);
+        const forward = read instanceof Promise ? await read : read;
+        // A path does not matter to a check that has an endpoint of its own.
+        const paths = (0, checks_js_1.isEmpty)(forward.endpoint) ? [route.path, ...route.otherPaths] : ["/"];
         const earlier = passagesOf(request);
-        let passage;
+        const outers = earlier.filter((it) => it.client === client && (0, checks_js_1.isSameCheck)(it.forward, forward));
+        const outer = outers.at(-1);
+        if (outer && this.#join(forward, paths, outers))
+            return { answer: outer.answer };
+        let result;
         try {
-            const read = this.#reader.read(request, targets, call?.isPreflight ?? false);
-            const checks = read instanceof Promise ? await read : read;
-            const equals = earlier.filter((it) => it.client === client && (0, node_util_1.isDeepStrictEqual)(it.checks, checks));
-            const joined = this.#join(equals);
-            if (joined)
-                return { answer: joined.answer, headers: {} };
-            passage = outcome
-                ? await this.#reserve(request, reply, checks, equals, outcome)
-                : { client, checks, answer: await this.#decide(checks, this.#check) };
+            const asked = outcome ? asReserve(forward, outcome) : forward;
+            result = await this.#ask(asked);
+            forward.sent = asked.sent;
         }
         catch (error) {
             if (!(error instanceof types_js_1.UnfitRequestError))
                 throw error;
-            const refusal = this.#adapt(call, (0, responses_js_1.refuseUnfit)(error.message));
-            return { headers: refusal.headers, refusal };
+            return { refusal: this.#adapt(call, (0, responses_js_1.refuseUnfit)(431, error.message)) };
         }
-        const { answer } = passage;
-        const headers = this.#options.headers === false ? {} : (0, responses_js_1.rateLimitHeaders)(answer);
-        if (!answer.allowed) {
-            const standard = this.#adapt(call, (0, responses_js_1.refuseAnswer)(answer, headers));
-            const refusal = await this.#reword(request, answer, standard);
-            return { answer, headers: refusal.headers, refusal };
-        }
+        const decided = "answer" in result ? result : undefined;
+        if (decided?.status === 400)
+            return { refusal: this.#adapt(call, (0, responses_js_1.refuseUnfit)(400, decided.detail)) };
+        const answer = "answer" in result ? result.answer : result;
+        const passage = { client, forward, paths, answer };
+        if (outcome && answer.allowed)
+            this.#hold(request, reply, passage, outcome, decided);
+        if (!passage.answer.allowed)
+            return this.#refuse(request, reply, call, passage.answer, decided);
+        if (outer && answer.limitName === "")
+            passage.answer = outer.answer;
         request[exports.PASSED] = { request, passages: [...earlier, passage] };
         const delayMs = answer.delayMs ?? Infinity;
         if (delayMs > 0 && !(await (0, watch_js_1.waitWithCaller)(delayMs, request.socket, reply.raw))) {
             passage.hold?.abandon();
-            return { answer, headers: {}, refusal: CALLER_HAS_LEFT };
+            return { answer, refusal: CALLER_HAS_LEFT };
         }
-        const ruling = { answer, headers };
+        this.#addLines(reply, decided);
+        if (decided?.reports)
+            (0, reports_js_1.reportResponse)(this.#client, decided.reports, reply);
         if (call?.isPreflight) {
-            ruling.handleResponse = (status, headers) => this.#preflights.remember(call, status, headers, performance.now());
+            reply.raw.once("finish", () => this.#preflights.remember(call, reply.raw.statusCode, reply.getHeaders(), performance.now()));
         }
-        return ruling;
+        return { answer: passage.answer };
     }
-    #adapt(call, refusal) {
-        return call ? this.#preflights.adapt(call, refusal, performance.now()) : refusal;
-    }
-    /** Leaves the request to earlier middleware with equal checks, if that does all the work. */
-    #join(equals) {
+    /**
+     * Returns whether the `outers`, which have made the same check, do all the work. Otherwise tells
+     * the node in notes what they have counted.
+     */
+    #join(forward, paths, outers) {
         const { outcome } = this.#options;
-        if (!outcome)
-            return equals.at(-1);
-        const unit = (0, outcome_js_1.unitOf)(outcome);
-        const joined = equals.find(({ hold }) => hold && (unit === undefined || unit === hold.unit));
-        joined?.hold?.outcomes.push(outcome);
-        return joined;
+        const holds = outers.flatMap((it) => it.hold ?? []);
+        const owed = [];
+        if (outcome) {
+            // The outer hold settles the buckets that both select, so it must know these failures too.
+            for (const hold of holds)
+                if (hold.unit === (0, outcome_js_1.unitOf)(outcome))
+                    hold.outcomes.push(outcome);
+            for (const unit of (0, outcome_js_1.reservedUnits)(outcome))
+                if (!holds.some((it) => it.units.includes(unit)))
+                    owed.push(["owed", unit]);
+            if (holds.length === 0)
+                owed.push(["owed-slots", ""]);
+        }
+        const paid = new Set(outers.flatMap((it) => it.paths));
+        if (owed.length === 0 && paths.every((it) => paid.has(it)))
+            return true;
+        forward.notes.push(...owed);
+        // Beyond the bound, a bucket counts the request twice rather than not at all.
+        for (const path of paid)
+            if (forward.notes.length < NOTES_MAX)
+                forward.notes.push(["paid", path]);
+        return false;
     }
-    async #reserve(request, reply, checks, equals, outcome) {
-        const { client } = this.#options;
-        // An earlier hold that only has slots must end, or the request would take two.
-        for (const { hold } of equals)
-            if (hold && hold.unit === undefined)
-                await Promise.race([hold.end(), (0, promises_1.setTimeout)(HANDOVER_MS_MAX, null, { ref: false })]);
-        const cost = (0, request_js_1.byUnit)(equals.length > 0 ? 0 : (checks[0]?.cost ?? 1));
-        for (const unit of (0, outcome_js_1.reservedUnits)(outcome))
-            cost.set(unit, 1);
-        const readings = checks.map((it) => ({ ...it, cost: Object.fromEntries(cost) }));
-        const held = [];
+    /** Returns the node's answer, or else that of the policy. */
+    async #ask(forward, hasAllHeaders = false) {
+        let result;
         try {
-            const answer = await this.#decide(readings, async ({ key, ...check }) => {
-                const reserved = await this.#client.reserveStrictly(key, {
-                    ...check,
-                    ttlMs: outcome.ttlMs,
-                });
-                if (reserved.id !== null)
-                    held.push(reserved);
-                return reserved.answer;
-            });
-            if (!answer.allowed)
-                return { client, checks, answer };
-            const entry = answer.silence && this.#localEntry(request, outcome, checks);
-            const denial = entry && this.#failures.denial(entry, performance.now());
-            if (denial)
-                return { client, checks, answer: (0, client_js_1.withVerdict)(answer, denial, true) };
-            const hold = new outcome_js_1.Hold(outcome, held.splice(0), request.socket, reply, this.#report.bind(this));
-            const failures = this.#failures;
-            if (!entry || passagesOf(request).some((it) => it.failures === failures))
-                return { client, checks, answer, hold };
-            hold.afterFailure(() => failures.add(entry, performance.now()));
-            return { client, checks, answer, hold, failures };
-        }
-        finally {
-            // One reading may be reserved although another keeps the request from the application.
-            void Promise.allSettled(held.map((it) => it.release()));
-        }
-    }
-    /** The name under which this process counts the request's failure while no node does, if any. */
-    #localEntry(request, outcome, [check]) {
-        if (!outcome.failures || !this.#client.hasDefaultPolicy)
-            return undefined;
-        const ip = (0, caller_js_1.addressOf)(request);
-        return ip && (0, local_failures_js_1.entryName)((0, caller_js_1.addressKey)(ip), check?.endpoint ?? "");
-    }
-    async #reword(request, answer, refusal) {
-        const { onDenied } = this.#options;
-        if (!onDenied || refusal.status !== 429)
-            return refusal;
-        try {
-            return (0, responses_js_1.completeRefusal)(await onDenied(request, answer), refusal);
-        }
-        catch (error) {
-            this.#report("`onDenied` failed, so the standard refusal is sent", String(error));
-            return refusal;
-        }
-    }
-    async #decide(readings, spend) {
-        const first = readings[0] ?? node_assert_1.default.fail("a path has a reading");
-        let answer;
-        try {
-            answer = await (readings.length > 1 ? this.#ask(readings, spend) : spend(first));
+            result = await this.#client.forward(forward, hasAllHeaders);
         }
         catch (error) {
             if (!(error instanceof types_js_1.CheckError))
                 throw error;
-            if (error.code === "credential") {
+            const status = error instanceof types_js_1.StatusError ? error.status : undefined;
+            if (status === reply_js_1.STATUS_OTHER_HEADERS && !hasAllHeaders)
+                return this.#ask(forward, true);
+            if (error.code === "credential")
                 credentialErrorCount++;
-                this.#warn(this.#refusals, `a credential was refused: ${error.message}`);
-                return this.#client.fallBack(first);
+            if (error.code === "credential" || status === reply_js_1.STATUS_UNSUPPORTED) {
+                this.#warn(this.#refusals, status ? OLD_NODE : `a credential was refused: ${error.message}`);
+                return this.#client.decideWithoutNode(forward, "unreachable");
             }
             if (error.code !== "busy")
                 throw error;
-            answer = this.#client.denyOverload(first);
+            result = this.#client.decideWithoutNode(forward, "overloaded");
         }
-        if (answer.silence)
-            this.#warn(this.#silences, `the node does not answer (${answer.silence})`);
-        return answer;
+        if ("silence" in result)
+            this.#warn(this.#silences, `the node does not answer (${String(result.silence)})`);
+        return result;
     }
-    async #ask(readings, spend) {
-        const peek = (check) => ({ ...check, op: "peek", headers: false });
-        const checks = choose(readings, await this.#client.batch(readings.map(peek)));
-        for (const check of checks.slice(0, -1)) {
-            const answer = await spend(check);
-            if (!answer.allowed || answer.silence)
-                return answer;
+    /** Holds the request's reservation. If no node counts its failure, this process may deny it. */
+    #hold(request, reply, passage, outcome, decided) {
+        const { answer, forward } = passage;
+        const isLocal = answer.silence && outcome.failures && this.#client.hasDefaultPolicy;
+        const entry = isLocal && forward.address && localEntry(forward);
+        const failures = this.#failures;
+        const denial = entry && failures.denial(entry, performance.now());
+        if (denial) {
+            passage.answer = (0, client_js_1.withVerdict)(answer, denial, true);
+            return;
         }
-        return spend(checks.at(-1) ?? node_assert_1.default.fail("a path has a reading"));
+        const reservation = decided?.grant && this.#client.reservationOf(answer, decided.grant);
+        passage.hold = new outcome_js_1.Hold(outcome, reservation, request.socket, reply, this.#report.bind(this));
+        if (!entry || passagesOf(request).some((it) => it.failures === failures))
+            return;
+        passage.hold.afterFailure(() => failures.add(entry, performance.now()));
+        passage.failures = failures;
+    }
+    async #refuse(request, reply, call, answer, decided) {
+        const { onDenied } = this.#options;
+        const status = decided?.status ?? 429;
+        const refusal = this.#adapt(call, (0, responses_js_1.refuseAnswer)(answer, status));
+        // The repeated answer to a preflight has another status, and is no denial.
+        if (refusal.status !== status || (0, responses_js_1.isUndecided)(answer))
+            return { answer, refusal };
+        this.#addLines(reply, decided);
+        if (!onDenied)
+            return { answer, refusal };
+        try {
+            return { answer, refusal: (0, responses_js_1.completeRefusal)(await onDenied(request, answer), refusal) };
+        }
+        catch (error) {
+            this.#report("`onDenied` failed, so the standard refusal is sent", String(error));
+            return { answer, refusal };
+        }
+    }
+    #addLines(reply, decided) {
+        if (decided?.lines.length && this.#options.headers !== false)
+            (0, responses_js_1.addLines)(reply.raw, decided.lines);
+    }
+    #adapt(call, refusal) {
+        return call ? this.#preflights.adapt(call, refusal, performance.now()) : refusal;
     }
     /** Warns, unless a warning about that problem is recent. */
     #report(problem, detail) {
@@ -237,21 +231,21 @@ class Gate {
     }
 }
 exports.Gate = Gate;
-/** Returns the first reading that meets the limits of all, or else all. */
-function choose(readings, peeked) {
-    // A caller must not shed a reading by its length.
-    for (const it of peeked)
-        if (it instanceof types_js_1.UnfitRequestError)
-            throw it;
-    const answers = peeked.filter((it) => !(it instanceof types_js_1.CheckError || it.silence));
-    if (answers.length < readings.length)
-        return readings;
-    const limits = answers.map(({ details }) => details.map(({ limitName }) => limitName));
-    const at = limits.findIndex((own) => limits.flat().every((name) => own.includes(name)));
-    return at < 0 || answers.some((it) => it.detailsCut) ? readings : readings.slice(at, at + 1);
+/** Makes `forward` reserve its cost, and one of each unit that its outcome may cost. */
+function asReserve(forward, outcome) {
+    const cost = (0, request_js_1.byUnit)(forward.cost ?? 1);
+    for (const unit of (0, outcome_js_1.reservedUnits)(outcome))
+        cost.set(unit, 1);
+    return { ...forward, cost: Object.fromEntries(cost), reserve: outcome };
+}
+/** The name under which this process counts a failure while no node does. */
+function localEntry({ address, endpoint, method, path }) {
+    const routed = `${method === "HEAD" ? "GET" : method} ${path}`;
+    return (0, local_failures_js_1.entryName)((0, caller_js_1.addressKey)(address), (0, checks_js_1.isEmpty)(endpoint) ? routed : endpoint);
 }
 /** Nobody receives it, but it ends the response for other middleware. The status is nginx's. */
 const CALLER_HAS_LEFT = { status: 499, headers: {} };
-/** How long a request waits for the commit that frees its earlier slots. */
-const HANDOVER_MS_MAX = 1000;
+const OLD_NODE = "the node is older than 0.10.0 and cannot read forwarded requests, so upgrade it first";
+/** The most notes that a record may have. */
+const NOTES_MAX = 8;
 const WARN_EVERY_MS = 10_000;

@@ -4,15 +4,15 @@ import type { Reservation } from "./reservation.js";
 /** Makes middleware reserve each request, and hold its slots until the response ends. */
 export interface OutcomeOptions {
     /**
-     * The statuses that cost one `unit`, or a function that is not async. A hang-up, status 500 and
-     * an expiry cost one too, but see `errorUnit`. Without it, the middleware only holds slots.
+     * The statuses that cost one `unit`, or a function that is not async. A hang-up and an expiry
+     * cost one too, unless the server has had an error. Without it, the middleware only holds slots.
      */
     failures?: readonly number[] | ((status: number, headers: OutgoingHttpHeaders) => boolean) | undefined;
     /** The unit of the limits that count failures. The default is `"failures"`. */
     unit?: string | undefined;
     /**
-     * The unit that an exception or a 5xx status costs instead of `unit`, unless `failures` selects
-     * the response. Give it a limit without a lockout, so that an outage blocks nobody.
+     * The unit that an exception, a broken body or a 5xx status costs, unless `failures` selects the
+     * response. By default such an error costs nothing. Give the unit a limit without a lockout.
      */
     errorUnit?: string | undefined;
     /** How long a reservation outlives a crashed process. The default is the node's. */
@@ -29,13 +29,15 @@ export interface Reply {
     raw: ServerResponse;
     getHeaders(): Record<string, OutgoingHttpHeaders[string]>;
 }
-/** Renews the reservations of one request, and commits them when its response ends. */
+/** Renews the reservation of one request, and commits it when its response ends. */
 export declare class Hold {
     #private;
     readonly unit: string | undefined;
     /** Inner middleware with the same unit adds its own. */
     readonly outcomes: OutcomeOptions[];
-    constructor(outcome: OutcomeOptions, reservations: Reservation[], socket: Socket, reply: Reply, warn: (problem: string, detail: string) => void);
+    /** The units that it has reserved. */
+    readonly units: string[];
+    constructor(outcome: OutcomeOptions, reservation: Reservation | undefined, socket: Socket, reply: Reply, warn: (problem: string, detail: string) => void);
     handleException(): void;
     /** Commits a request that never reaches the application. It has guessed nothing. */
     abandon(): void;

@@ -1,6 +1,6 @@
 "use strict";
 // Counting by outcome (docs/connect/middleware.md#counting-by-outcome): holds a request's
-// reservations until its response has ended.
+// reservation until its response has ended.
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.Hold = void 0;
 exports.validateOutcome = validateOutcome;
@@ -36,13 +36,16 @@ function unitOf({ failures, unit = DEFAULT_UNIT }) {
 function reservedUnits(outcome) {
     return [unitOf(outcome), outcome.errorUnit].filter((it) => it !== undefined);
 }
-/** Renews the reservations of one request, and commits them when its response ends. */
+/** Renews the reservation of one request, and commits it when its response ends. */
 class Hold {
     unit;
     /** Inner middleware with the same unit adds its own. */
     outcomes;
-    #outcome;
-    #reservations;
+    /** The units that it has reserved. */
+    units;
+    #errorUnit;
+    /** It is absent without a node, and after the commit. */
+    #reservation;
     #socket;
     #reply;
     #warn;
@@ -57,15 +60,16 @@ class Hold {
     #isAbandoned = false;
     /** What a WebSocket library has answered in place of the response. */
     #handshakeStatus;
-    constructor(outcome, reservations, socket, reply, warn) {
+    constructor(outcome, reservation, socket, reply, warn) {
         this.unit = unitOf(outcome);
         this.outcomes = [outcome];
-        this.#outcome = outcome;
-        this.#reservations = reservations;
+        this.units = reservedUnits(outcome);
+        this.#errorUnit = outcome.errorUnit;
+        this.#reservation = reservation;
         this.#socket = socket;
         this.#reply = reply;
         this.#warn = warn;
-        if (reservations.length === 0)
+        if (!reservation)
             return;
         this.#expiresAtMs = performance.now() + this.#ttlMs;
         this.#scheduleRenewal();
@@ -81,51 +85,40 @@ class Hold {
     }
     /** Calls `listener` if `failures` selects the response, before the caller can see that. */
     afterFailure(listener) {
-        const response = this.#reply.raw;
-        let isKnown = false;
-        const handleStatus = (status) => {
-            if (isKnown)
-                return;
-            isKnown = true;
+        (0, watch_js_1.afterHead)(this.#reply.raw, (status) => {
             if (this.#isFailure(status))
                 listener();
-        };
-        // A response whose caller has left ends without a head.
-        for (const method of ["writeHead", "end"])
-            (0, watch_js_1.afterCall)(response, method, () => handleStatus(response.statusCode));
-        (0, watch_js_1.afterHandshake)(response, handleStatus);
+        });
     }
     /** Commits, once. It never rejects. */
     async end() {
         clearTimeout(this.#timer);
-        const reservations = this.#reservations.splice(0);
-        if (reservations.length === 0)
+        const reservation = this.#reservation;
+        if (!reservation)
             return;
-        const cost = this.unit === undefined ? undefined : this.#cost();
+        this.#reservation = undefined;
         try {
-            for (const settled of await Promise.all(reservations.map((it) => it.commit(cost)))) {
-                if (settled.silence)
-                    this.#warn(UNSETTLED, settled.silence);
-                for (const unit of settled.unknownUnits ?? [])
-                    this.#warn(`no limit counts the unit \`${unit}\``, "set it as the `unit` of a limit");
-            }
+            const settled = await reservation.commit(this.unit === undefined ? undefined : this.#cost());
+            if (settled.silence)
+                this.#warn(UNSETTLED, settled.silence);
+            for (const unit of settled.unknownUnits ?? [])
+                this.#warn(`no limit counts the unit \`${unit}\``, "set it as the `unit` of a limit");
         }
         catch (error) {
             this.#warn(UNSETTLED, String(error));
         }
     }
     get #ttlMs() {
-        return Math.min(...this.#reservations.map((it) => it.ttlMs ?? Infinity));
+        return this.#reservation?.ttlMs ?? Infinity;
     }
     #watch(response) {
         // Other middleware, such as a time-out, may have responded during the reserve.
         if (response.writableEnded)
             return void this.end();
-        (0, watch_js_1.afterCall)(response, "write", (chunk, encoding) => {
-            const charset = typeof encoding === "string" ? encoding : undefined;
-            if (typeof chunk === "string" || chunk instanceof Uint8Array)
-                this.#bodyBytes += Buffer.byteLength(chunk, charset);
-        });
+        (0, watch_js_1.afterCall)(response, "write", (chunk, encoding) => (this.#bodyBytes += (0, watch_js_1.bytesOf)(chunk, encoding)));
+        // A stream of HTTP/2 does not tell which side has ended it.
+        if (response.req.httpVersionMajor === 2)
+            (0, watch_js_1.afterCall)(response, "destroy", () => (this.#hasThrown ||= !this.#isClosed));
         // After a hang-up, no event tells that the handler is over.
         (0, watch_js_1.afterCall)(response, "end", () => {
             this.#isHandlerOver = true;
@@ -162,6 +155,7 @@ class Hold {
         const needsBody = request.method !== "HEAD" && status !== 204 && Math.floor(status / 100) !== 3;
         const hasBody = this.#bodyBytes >= Number(this.#reply.getHeaders()["content-length"]);
         this.#hasHungUp = !headersSent || (needsBody && !hasBody);
+        this.#hasThrown ||= this.#hasHungUp && (0, watch_js_1.isBrokenOff)(this.#reply.raw, this.#socket);
         // A stream usually stops without a call of `end`, and any other handler may.
         if (headersSent || this.#isHandlerOver)
             void this.end();
@@ -170,25 +164,24 @@ class Hold {
     }
     #cost() {
         const charged = this.#chargedUnit();
-        return Object.fromEntries(reservedUnits(this.#outcome).map((it) => [it, Number(it === charged)]));
+        return Object.fromEntries(this.units.map((it) => [it, Number(it === charged)]));
     }
     #chargedUnit() {
         if (this.#isAbandoned)
             return undefined;
-        const { errorUnit } = this.#outcome;
         const status = this.#handshakeStatus ?? this.#reply.raw.statusCode;
-        // An error explains why a caller has left, but it does not excuse a wrong guess.
-        if (errorUnit !== undefined && (this.#hasThrown || Math.floor(status / 100) === 5))
-            return this.#isFailure(status) ? this.unit : errorUnit;
-        // In express, this status is all that earlier middleware sees of an exception.
-        const hasCrashed = this.#hasThrown || status === 500;
-        const isUnfinished = this.#hasHungUp || performance.now() >= this.#expiresAtMs;
-        return hasCrashed || isUnfinished || this.#isFailure(status) ? this.unit : undefined;
+        // An error explains why a caller has left, but it does not excuse a wrong guess. The status
+        // counts after an exception too, because an error handler may have turned that into a 401.
+        if (this.#isFailure(status) || (this.#hasThrown && this.#isFailure(500, {})))
+            return this.unit;
+        if (this.#hasThrown || Math.floor(status / 100) === 5)
+            return this.#errorUnit;
+        return this.#hasHungUp || performance.now() >= this.#expiresAtMs ? this.unit : undefined;
     }
-    #isFailure(status) {
+    #isFailure(status, headers) {
         try {
             return this.outcomes.some(({ failures }) => typeof failures === "function"
-                ? failures(status, this.#reply.getHeaders())
+                ? failures(status, headers ?? this.#reply.getHeaders())
                 : failures?.includes(status));
         }
         catch (error) {
@@ -208,14 +201,14 @@ class Hold {
         if (performance.now() >= this.#giveUpAtMs)
             return this.end();
         try {
-            const renewals = await Promise.all(this.#reservations.map((it) => it.renew()));
-            if (renewals.every((it) => it.accepted))
+            const renewal = await this.#reservation?.renew();
+            if (renewal?.accepted)
                 this.#expiresAtMs = performance.now() + this.#ttlMs;
         }
         catch (error) {
             this.#warn(UNSETTLED, String(error));
         }
-        if (this.#reservations.length > 0)
+        if (this.#reservation)
             this.#scheduleRenewal();
     }
 }

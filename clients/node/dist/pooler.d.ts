@@ -1,12 +1,13 @@
+import type { Forwarded } from "./reply.js";
 import type { EncodedCheck } from "./request.js";
 import { type Delivery, type Sender } from "./sender.js";
 import { type Answer, CheckError } from "./types.js";
-/** Waits for the answer to one check. */
+/** Waits for the answer to one check. Only a forwarded request can get a `Forwarded`. */
 export interface Caller {
-    resolve: (answer: Answer) => void;
+    resolve: (answer: Answer | Forwarded) => void;
     reject: (error: CheckError) => void;
 }
-type ResultOf = (delivery: Delivery, index: number, check: EncodedCheck) => Answer | CheckError;
+type ResultOf = (delivery: Delivery, index: number, check: EncodedCheck) => Answer | Forwarded | CheckError;
 export declare class Pooler {
     #private;
     constructor(sender: Sender, resultOf: ResultOf, nowMs: () => number);

@@ -76,7 +76,10 @@ class Pooler {
 exports.Pooler = Pooler;
 /** Each check takes room for its record or its answer, whichever is larger. Both then fit a frame. */
 const POOL_BYTES_MAX = 64_000;
-/** It covers the details of about 50 limits, and the headers. */
+/**
+ * It covers the details of about 50 limits, and the headers. It also keeps a frame with a forwarded
+ * request below the 64 records that such a frame may have.
+ */
 const DETAILED_BYTES = 4000;
 /** It covers the headers. */
 const PLAIN_BYTES = 1000;

@@ -1,7 +1,7 @@
 "use strict";
 // Decodes reply and error frames (docs/reference/protocol.md). This module does no I/O.
 Object.defineProperty(exports, "__esModule", { value: true });
-exports.ERROR_OVERLOADED = exports.ERROR_NEEDS_PADDING = exports.STATUS_STARTING = void 0;
+exports.ERROR_OVERLOADED = exports.ERROR_NEEDS_PADDING = exports.STATUS_OTHER_HEADERS = exports.STATUS_STARTING = exports.STATUS_UNSUPPORTED = void 0;
 exports.frameLength = frameLength;
 exports.frameId = frameId;
 exports.decodeNotice = decodeNotice;
@@ -11,9 +11,12 @@ exports.decodeRefusal = decodeRefusal;
 exports.decodeReply = decodeReply;
 exports.statusError = statusError;
 exports.frameError = frameError;
+const forward_js_1 = require("./forward.js");
 const request_js_1 = require("./request.js");
 const types_js_1 = require("./types.js");
+exports.STATUS_UNSUPPORTED = 1;
 exports.STATUS_STARTING = 8;
+exports.STATUS_OTHER_HEADERS = 12;
 exports.ERROR_NEEDS_PADDING = 6;
 exports.ERROR_OVERLOADED = 7;
 /** The length that the header at the start of `bytes` states, or `null` if there is no header. */
@@ -50,8 +53,11 @@ function decodeRefusal(frame) {
     const reply = decodeReply(frame);
     return reply?.kind === "error" ? REFUSALS[reply.code] : undefined;
 }
-/** Decodes one whole frame. Returns `null` if it is malformed. */
-function decodeReply(frame) {
+/**
+ * Decodes one whole frame. Returns `null` if it is malformed. `checks` tell which records answer a
+ * forwarded request. In any other record, the fields for middleware are skipped.
+ */
+function decodeReply(frame, checks = []) {
     if (frameLength(frame) !== frame.length)
         return null;
     const kind = frame.readUInt8(3);
@@ -69,7 +75,8 @@ function decodeReply(frame) {
         const end = recordEnd(frame, at, frame.length, ANSWER_BYTES);
         if (end === null)
             return null;
-        const answer = frame.readUInt8(at + 2) || decodeAnswer(frame, at, end);
+        const isForwarded = checks[answers.length]?.forward !== undefined;
+        const answer = frame.readUInt8(at + 2) || decodeAnswer(frame, at, end, isForwarded);
         if (answer === null)
             return null;
         answers.push(answer);
@@ -80,7 +87,7 @@ function decodeReply(frame) {
 /** The error for a check with a non-zero status. */
 function statusError(status) {
     const meaning = STATUSES[status] ?? "upgrade the client to learn why";
-    return new types_js_1.CheckError("rejected", `the node refused the check with status \`${status}\`: ${meaning}`);
+    return new types_js_1.StatusError(status, `the node refused the check with status \`${status}\`: ${meaning}`);
 }
 /** The error for the checks of a rejected frame. */
 function frameError({ code, versions }) {
@@ -89,7 +96,7 @@ function frameError({ code, versions }) {
         : "look it up in docs/reference/protocol.md";
     return new types_js_1.CheckError("rejected", `the node rejected the frame with error \`${code}\`: ${meaning}`);
 }
-function decodeAnswer(frame, start, end) {
+function decodeAnswer(frame, start, end, isForwarded) {
     const nameEnd = start + ANSWER_BYTES + frame.readUInt8(start + 6);
     if (nameEnd > end)
         return null;
@@ -123,7 +130,7 @@ function decodeAnswer(frame, start, end) {
         detailsCut: (flags & 2) !== 0,
         headers: null,
     };
-    if (flags & FLAG_SETTLED) {
+    if (flags & FLAG_SETTLED && !isForwarded) {
         if (at + SETTLED_BYTES > end)
             return null;
         const outcome = OUTCOMES[frame.readUInt8(at)] ?? null;
@@ -133,17 +140,63 @@ function decodeAnswer(frame, start, end) {
             return { ...answer, settled };
         return { ...answer, settled, unknownCosts: frame.readUInt8(at + SETTLED_BYTES) };
     }
-    if (flags & FLAG_GRANT) {
-        const grant = decodeGrant(frame.subarray(at, end));
-        if (grant === null)
-            return null;
-        answer.grant = grant;
+    const grant = flags & FLAG_GRANT ? decodeGrant(frame.subarray(at, end)) : undefined;
+    if (grant === null)
+        return null;
+    if (grant)
         at += GRANT_BYTES + 8 * grant.amounts.length;
-    }
-    answer.headers = decodeHeaders(frame, at, end);
     if (flags & FLAG_HIDES_QUOTA)
         answer.hidesQuota = true;
+    if (isForwarded)
+        return decodeForwarded(frame, at, end, { answer, grant, flags });
+    if (grant)
+        answer.grant = grant;
+    answer.headers = decodeHeaders(frame, at, end);
     return answer;
+}
+function decodeForwarded(frame, start, end, { answer, grant, flags }) {
+    const tokenAt = start + FORWARDED_BYTES;
+    if (!(flags & FLAG_FORWARDED) || tokenAt > end)
+        return null;
+    const statusesAt = tokenAt + frame.readUInt16LE(start + 6);
+    const detailAt = statusesAt + frame.readUInt16LE(start + 8);
+    const linesAt = detailAt + frame.readUInt16LE(start + 10);
+    const listAt = linesAt + frame.readUInt16LE(start + 12);
+    const listEnd = listAt + frame.readUInt16LE(start + 14);
+    if (listEnd > end)
+        return null;
+    const text = frame.toString("latin1", linesAt, listAt);
+    const lines = text === "" ? [] : text.split("\n");
+    // Node.js would throw at an invalid header, and do so in the application's code.
+    if (!LINES.test(text))
+        return null;
+    answer.headers = { rateLimit: "", rateLimitPolicy: "" };
+    for (let at = 0; at < lines.length; at += 2) {
+        if (lines[at] === "ratelimit")
+            answer.headers.rateLimit = lines[at + 1] ?? "";
+        if (lines[at] === "ratelimit-policy")
+            answer.headers.rateLimitPolicy = lines[at + 1] ?? "";
+    }
+    let reports;
+    if (statusesAt > tokenAt) {
+        const statuses = [];
+        for (let at = statusesAt; at + 1 < detailAt; at += 2)
+            statuses.push(frame.readUInt16LE(at));
+        // A copy does not keep the whole frame in memory during a long response.
+        const token = Buffer.from(frame.subarray(tokenAt, statusesAt));
+        reports = { token, statuses, needsBytes: (flags & FLAG_NEEDS_BYTES) !== 0 };
+    }
+    const listId = frame.readUInt32LE(start + 2);
+    const names = listId === 0 ? undefined : frame.toString("latin1", listAt, listEnd).split("\n");
+    return {
+        answer,
+        grant,
+        status: frame.readUInt16LE(start),
+        detail: linesAt > detailAt ? frame.toString("utf8", detailAt, linesAt) : "",
+        lines,
+        list: names && new forward_js_1.HeaderList(listId, names),
+        reports,
+    };
 }
 function decodeGrant(bytes) {
     const count = bytes[GRANT_BYTES - 1];
@@ -220,9 +273,13 @@ const ANSWER_BYTES = 64;
 const DETAIL_BYTES = 48;
 const GRANT_BYTES = 21;
 const SETTLED_BYTES = 5;
+const FORWARDED_BYTES = 16;
 const FLAG_GRANT = 4;
 const FLAG_SETTLED = 8;
+const FLAG_NEEDS_BYTES = 32;
 const FLAG_HIDES_QUOTA = 64;
+const FLAG_FORWARDED = 128;
+const LINES = /^(?:[\w-]+\n[ -~]*(?:\n|$))*$/;
 const OUTCOMES = [
     "ok",
     "pending",

@@ -1,3 +1,4 @@
+import type { Forward } from "./forward.js";
 import { type Bytes, type Check, type CheckOptions, type Cost, type Operation, type ReserveOptions } from "./types.js";
 export declare const MAGIC = 19538;
 export declare const VERSION = 1;
@@ -7,6 +8,8 @@ export declare const FRAME_BYTES_MAX = 65507;
 /** A valid check in its wire form, with the parts that a local limit needs. */
 export interface EncodedCheck {
     record: Buffer;
+    /** Where the fields after the costs begin. */
+    tailAt: number;
     op: Operation;
     /** The cost in the unit `requests`. */
     requests: number;
@@ -17,6 +20,8 @@ export interface EncodedCheck {
     answerBytes: number;
     /** The units that a settlement names, in their order. */
     units?: string[];
+    /** The request that a middleware forwards. */
+    forward?: Forward | undefined;
 }
 /**
  * How a frame asks for the wait that the cluster needs: up to a number of microseconds, or without
@@ -59,6 +64,10 @@ export declare function asPeeks(checks: readonly EncodedCheck[]): EncodedCheck[]
  * @throws {CheckError} if the cost is invalid.
  */
 export declare function byUnit(cost: Cost | undefined): Map<string, number>;
+/** The field for a time to live. */
+export declare function ttlOf(ttlMs?: number): number;
+/** `tail` follows the costs. A number leaves that many bytes for the caller to fill. */
+export declare function encodeRecord(operation: number, key: Bytes, check: CheckOptions, tail: Bytes | number, maxWaitUs: number | null): EncodedCheck;
 /** The bytes of the key, as a view of the record. */
 export declare function keyOf({ record }: EncodedCheck): Buffer;
 /** Splits `checks` into the groups that fit a frame, in order. */
@@ -70,4 +79,16 @@ export declare function pack(checks: readonly EncodedCheck[]): Generator<Encoded
 export declare function encodeFrame(id: bigint, checks: readonly EncodedCheck[], isPadded: boolean, wait?: NeededWait): Buffer;
 /** Encodes the first frame of a TCP connection. The token may be empty. */
 export declare function encodeHello(token: string): Buffer;
-export declare const ATTRIBUTES_MAX = 16;
+/** Callers without a type checker can pass anything, and the record must be written in full. */
+export declare function sizeOf(value: unknown, what: string, name?: string): number;
+/** Returns the offset after the bytes, like the numeric methods of `Buffer`. */
+export declare function writeBytes(target: Buffer, value: Bytes, at: number): number;
+/** The method of `Buffer` would check the range again. */
+export declare function writeUint16(target: Buffer, value: number, at: number): number;
+export declare const REPORT = 10;
+export declare const FORWARD = 11;
+export declare const MODES: {
+    check: number;
+    reserve: number;
+    peek: number;
+};

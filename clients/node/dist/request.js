@@ -2,7 +2,7 @@
 // Validates checks and encodes request frames (docs/reference/protocol.md). This module does no
 // I/O.
 Object.defineProperty(exports, "__esModule", { value: true });
-exports.ATTRIBUTES_MAX = exports.FRAME_BYTES_MAX = exports.NOTICE_BYTES = exports.HEADER_BYTES = exports.VERSION = exports.MAGIC = void 0;
+exports.MODES = exports.FORWARD = exports.REPORT = exports.FRAME_BYTES_MAX = exports.NOTICE_BYTES = exports.HEADER_BYTES = exports.VERSION = exports.MAGIC = void 0;
 exports.encodeCheck = encodeCheck;
 exports.encodeCall = encodeCall;
 exports.encodeReserve = encodeReserve;
@@ -10,10 +10,15 @@ exports.encodeSettlement = encodeSettlement;
 exports.isReserve = isReserve;
 exports.asPeeks = asPeeks;
 exports.byUnit = byUnit;
+exports.ttlOf = ttlOf;
+exports.encodeRecord = encodeRecord;
 exports.keyOf = keyOf;
 exports.pack = pack;
 exports.encodeFrame = encodeFrame;
 exports.encodeHello = encodeHello;
+exports.sizeOf = sizeOf;
+exports.writeBytes = writeBytes;
+exports.writeUint16 = writeUint16;
 const types_js_1 = require("./types.js");
 exports.MAGIC = 0x4c52;
 exports.VERSION = 1;
@@ -67,13 +72,22 @@ function encodeSettlement(id, { op, cost, ttlMs }) {
 }
 /** Whether `check` takes a reservation. */
 function isReserve(check) {
-    return check.record[2] === RESERVE;
+    return check.record[2] === RESERVE || check.forward?.reserve !== undefined;
 }
 /** Turns checks into peeks. Returns `undefined` if one of them has another operation. */
 function asPeeks(checks) {
-    if (!checks.every(({ record }) => record[2] === CHECK || record[2] === PEEK))
+    if (checks.some(isReserve))
         return undefined;
-    return checks.map((it) => ({ ...it, record: Buffer.from(it.record).fill(PEEK, 2, 3) }));
+    if (!checks.every(({ record }) => [CHECK, PEEK, exports.FORWARD].includes(record.readUInt8(2))))
+        return undefined;
+    return checks.map((it) => {
+        const record = Buffer.from(it.record);
+        if (it.forward)
+            record[it.tailAt] = exports.MODES.peek;
+        else
+            record[2] = PEEK;
+        return { ...it, record };
+    });
 }
 /**
  * The amounts of a cost in their order, with `requests` under that name.
@@ -86,29 +100,34 @@ function byUnit(cost) {
     return new Map(costs.map(([unit, amount]) => [unit || "requests", amount]));
 }
 /** The fields that follow the costs in a reserve or a settlement. */
-function encodeTail({ headers, ttlMs = 0 }, minimums) {
-    if (!Number.isFinite(ttlMs) || ttlMs < 0) {
-        refuse(`the time to live \`${ttlMs}\` is invalid; give 0 or more milliseconds`);
-    }
+function encodeTail({ headers, ttlMs }, minimums) {
     const tail = Buffer.alloc(5 + 8 * minimums.length);
     if (headers)
         tail.write(HEADERS_TAIL);
-    // The node cuts a long time anyway.
-    let at = tail.writeUInt32LE(Math.min(Math.ceil(ttlMs), 0xffff_ffff), 1);
+    let at = tail.writeUInt32LE(ttlOf(ttlMs), 1);
     for (const amount of minimums)
         at = tail.writeBigUInt64LE(BigInt(amount), at);
     return tail;
 }
+/** The field for a time to live. */
+function ttlOf(ttlMs = 0) {
+    if (!Number.isFinite(ttlMs) || ttlMs < 0) {
+        refuse(`the time to live \`${ttlMs}\` is invalid; give 0 or more milliseconds`);
+    }
+    // The node cuts a long time anyway.
+    return Math.min(Math.ceil(ttlMs), 0xffff_ffff);
+}
+/** `tail` follows the costs. A number leaves that many bytes for the caller to fill. */
 function encodeRecord(operation, key, check, tail, maxWaitUs) {
     const { endpoint = "", details = false, headers = false } = check;
     const attributes = check.attributes ? Object.entries(check.attributes) : [];
     const costs = costsOf(check.cost);
     const keyBytes = sizeOf(key, "the key");
-    if (keyBytes === 0)
+    if (keyBytes === 0 && operation < exports.REPORT)
         refuse("the key is empty; send at least one byte");
     const endpointBytes = sizeOf(endpoint, "the endpoint");
     const variableBytes = keyBytes + endpointBytes + attributesSize(attributes) + costsSize(costs);
-    const length = FIXED_BYTES + variableBytes + tail.length;
+    const length = FIXED_BYTES + variableBytes + (typeof tail === "number" ? tail : tail.length);
     if (length > RECORD_BYTES_MAX) {
         throw new types_js_1.UnfitRequestError(`the check has \`${length}\` bytes; shorten it to ${RECORD_BYTES_MAX}`);
     }
@@ -134,10 +153,12 @@ function encodeRecord(operation, key, check, tail, maxWaitUs) {
         at = record.writeBigUInt64LE(BigInt(amount), at);
         at = writeBytes(record, unit, at);
     }
-    if (tail.length > 0)
+    if (typeof tail !== "number")
         writeBytes(record, tail, at);
     return {
         record,
+        tailAt: at,
+        forward: undefined,
         op: OPERATIONS[operation - 1] ?? "check",
         requests: costs.find(isRequests)?.[1] ?? 1,
         ip: check.attributes?.ip,
@@ -227,8 +248,8 @@ function costsSize(costs) {
     }, 0);
 }
 function attributesSize(attributes) {
-    if (attributes.length > exports.ATTRIBUTES_MAX) {
-        refuse(`the check has \`${attributes.length}\` attributes; send at most ${exports.ATTRIBUTES_MAX}`);
+    if (attributes.length > ATTRIBUTES_MAX) {
+        refuse(`the check has \`${attributes.length}\` attributes; send at most ${ATTRIBUTES_MAX}`);
     }
     let bytes = 0;
     for (const [name, value] of attributes) {
@@ -273,6 +294,7 @@ function isShortAscii(text) {
 function writeUint16(target, value, at) {
     target[at] = value;
     target[at + 1] = value >> 8;
+    return at + 2;
 }
 function refuse(message) {
     throw new types_js_1.CheckError("invalid", message);
@@ -282,6 +304,9 @@ const CHECK = 1;
 const PEEK = 2;
 const RESERVE = 5;
 const SETTLEMENTS = { commit: 6, release: 7, renew: 8 };
+exports.REPORT = 10;
+exports.FORWARD = 11;
+exports.MODES = { check: 0, reserve: 2, peek: 3 };
 const HEADERS_TAIL = "H";
 /** The letters `WAIT`. */
 const TRAILER_MAGIC = 0x5449_4157;
@@ -291,7 +316,7 @@ const KIND_HELLO = 5;
 const FIXED_BYTES = 14;
 const RECORD_BYTES_MAX = exports.FRAME_BYTES_MAX - exports.HEADER_BYTES;
 const CHECKS_MAX = 256;
-exports.ATTRIBUTES_MAX = 16;
+const ATTRIBUTES_MAX = 16;
 const COSTS_MAX = 4;
 const NAME_BYTES_MAX = 64;
 const ANSWER_BYTES = 193;

@@ -1,3 +1,4 @@
+import { type ServerResponse } from "node:http";
 import type { Answer } from "./types.js";
 export type Headers = Record<string, string>;
 /** A response in place of the application's. */
@@ -8,7 +9,7 @@ export interface Refusal {
 }
 /** The application's own response to a denial. */
 export interface OwnRefusal {
-    /** From 200 to 599. The default is 429. */
+    /** From 200 to 599. The default is that of the standard refusal, which is usually 429. */
     status?: number | undefined;
     /** They replace the middleware's headers of the same names. */
     headers?: Readonly<Headers> | undefined;
@@ -17,9 +18,14 @@ export interface OwnRefusal {
 }
 /** Adds the headers that the application's `own` refusal lacks. Throws if it is invalid. */
 export declare function completeRefusal(own: OwnRefusal, standard: Refusal): Refusal;
-/** The response to a denial, with those rate limit headers. */
-export declare function refuseAnswer(answer: Answer, limitHeaders: Headers): Refusal;
-/** The response to a request that cannot become a check. */
-export declare function refuseUnfit(detail: string): Refusal;
-/** The rate limit headers. An answer of the policy has none. */
-export declare function rateLimitHeaders(answer: Answer): Headers;
+/** The response to a denial. */
+export declare function refuseAnswer(answer: Answer, status: number): Refusal;
+/** Whether no limit has decided, not even a local one. */
+export declare function isUndecided(answer: Answer): boolean;
+/** The response to a request that the node cannot read, or that does not fit in a frame. */
+export declare function refuseUnfit(status: 400 | 431, detail: string): Refusal;
+/**
+ * Adds the node's `lines` when the head is written, unless the application or an inner middleware
+ * has set a header of the same family by then. A mix would describe no real quota.
+ */
+export declare function addLines(response: ServerResponse, lines: string[]): void;

@@ -3,9 +3,11 @@
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.completeRefusal = completeRefusal;
 exports.refuseAnswer = refuseAnswer;
+exports.isUndecided = isUndecided;
 exports.refuseUnfit = refuseUnfit;
-exports.rateLimitHeaders = rateLimitHeaders;
+exports.addLines = addLines;
 const node_http_1 = require("node:http");
+const watch_js_1 = require("./watch.js");
 /** Adds the headers that the application's `own` refusal lacks. Throws if it is invalid. */
 function completeRefusal(own, standard) {
     const { status = standard.status, headers: named = {}, body = "", ...unknown } = own;
@@ -26,38 +28,69 @@ function completeRefusal(own, standard) {
     }
     return { status, headers, body: Buffer.from(isJson ? JSON.stringify(body) : body) };
 }
-/** The response to a denial, with those rate limit headers. */
-function refuseAnswer(answer, limitHeaders) {
-    const headers = { ...limitHeaders };
-    if (answer.retryAfterMs !== null) {
-        headers["Retry-After"] = String(Math.max(toSeconds(answer.retryAfterMs), 1));
-    }
-    const isUndecided = answer.silence !== null && answer.limitName === "";
-    return refuse(headers, isUndecided ? UNAVAILABLE : denial(answer));
-}
-/** The response to a request that cannot become a check. */
-function refuseUnfit(detail) {
-    return refuse({}, { type: BLANK, title: "Bad Request", status: 400, detail });
-}
-/** The rate limit headers. An answer of the policy has none. */
-function rateLimitHeaders(answer) {
+/** The response to a denial. */
+function refuseAnswer(answer, status) {
     const headers = {};
-    if (answer.silence !== null || answer.hidesQuota)
-        return headers;
-    if (answer.limit !== null && answer.remaining !== null) {
-        headers["X-RateLimit-Limit"] = String(answer.limit);
-        headers["X-RateLimit-Remaining"] = String(answer.remaining);
-        if (answer.resetAtMs !== null)
-            headers["X-RateLimit-Reset"] = String(toSeconds(answer.resetAtMs));
+    if (answer.retryAfterMs !== null) {
+        headers["Retry-After"] = String(Math.max(Math.ceil(answer.retryAfterMs / 1000), 1));
     }
-    if (answer.headers?.rateLimit)
-        headers.RateLimit = answer.headers.rateLimit;
-    if (answer.headers?.rateLimitPolicy)
-        headers["RateLimit-Policy"] = answer.headers.rateLimitPolicy;
-    return headers;
+    return refuse(headers, isUndecided(answer) ? UNAVAILABLE : denial(answer, status));
+}
+/** Whether no limit has decided, not even a local one. */
+function isUndecided(answer) {
+    return answer.silence !== null && answer.limitName === "";
+}
+/** The response to a request that the node cannot read, or that does not fit in a frame. */
+function refuseUnfit(status, detail) {
+    const title = status === 400 ? "Bad Request" : "Request Header Fields Too Large";
+    return refuse({}, { type: BLANK, title, status, detail });
+}
+/**
+ * Adds the node's `lines` when the head is written, unless the application or an inner middleware
+ * has set a header of the same family by then. A mix would describe no real quota.
+ */
+function addLines(response, lines) {
+    // eslint-disable-next-line @typescript-eslint/unbound-method -- It is applied to `response`.
+    const writeHead = response.writeHead;
+    const writeWithLines = (...args) => {
+        if (response.headersSent)
+            return writeHead.apply(response, args);
+        const given = (0, watch_js_1.headersIn)(args);
+        const taken = [];
+        for (const name of response.getHeaderNames())
+            noteFamily(name, taken);
+        for (const name in given)
+            noteFamily(name, taken);
+        // In a profile, `setHeader` costs more than a copy of the headers that fastify gives.
+        const all = given && Object.assign({}, given);
+        for (let at = 0; at < lines.length; at += 2) {
+            const name = lines[at] ?? "";
+            if (taken.length > 0 && taken.includes(familyOf(name)))
+                continue;
+            if (all)
+                all[name] = lines[at + 1];
+            else
+                response.setHeader(name, lines[at + 1] ?? "");
+        }
+        if (all)
+            args[args.length - 1] = all;
+        return writeHead.apply(response, args);
+    };
+    // V8 allocates a function in the old generation if its literal is assigned to a property. It would
+    // keep the whole response alive until the next full collection.
+    response.writeHead = writeWithLines;
+}
+function noteFamily(name, families) {
+    if (/ratelimit/i.test(name))
+        families.push(familyOf(name.toLowerCase()));
+}
+function familyOf(name) {
+    if (name.startsWith("x-ratelimit-"))
+        return "x-ratelimit-*";
+    return /^ratelimit-(?:limit|remaining|reset)$/.test(name) ? "ratelimit-*" : name;
 }
 /** The body that the node's `GET /v1/auth` sends for the same denial. */
-function denial({ limitName, retryAfterMs, ...answer }) {
+function denial({ limitName, retryAfterMs, ...answer }, status) {
     const reason = answer.reason ?? "unknown";
     const isQuota = ["limit", "share", "isolated", "full"].includes(reason);
     const subject = limitName === "" ? "denied" : `denied by \`${limitName}\``;
@@ -65,7 +98,7 @@ function denial({ limitName, retryAfterMs, ...answer }) {
     const violated = answer.details.filter((detail) => !detail.shadow && !detail.allowed);
     return {
         ...(isQuota ? QUOTA_EXCEEDED : { type: BLANK, title: "Request is denied" }),
-        status: 429,
+        status,
         detail: `${subject} (${reason}); ${retry}`,
         "violated-policies": violated.map((detail) => detail.limitName),
         limit_name: limitName,
@@ -86,9 +119,6 @@ function refuse(headers, problem) {
         },
         body: Buffer.from(JSON.stringify(problem)),
     };
-}
-function toSeconds(ms) {
-    return Math.ceil(ms / 1000);
 }
 const BLANK = "about:blank";
 const QUOTA_EXCEEDED = {

@@ -146,7 +146,12 @@ export declare class CheckError extends Error {
      */
     code: "invalid" | "busy" | "rejected" | "credential", message: string);
 }
-/** An invalid check that a caller's HTTP request can cause, without any fault of the application. */
+/** A check that is too long. A caller's HTTP request can cause that without any fault of the application. */
 export declare class UnfitRequestError extends CheckError {
     constructor(message: string);
+}
+/** A check that the node has answered with a status other than 0. */
+export declare class StatusError extends CheckError {
+    readonly status: number;
+    constructor(status: number, message: string);
 }

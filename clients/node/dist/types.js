@@ -1,7 +1,7 @@
 "use strict";
 // Checks, answers and errors: the values that callers see.
 Object.defineProperty(exports, "__esModule", { value: true });
-exports.UnfitRequestError = exports.CheckError = void 0;
+exports.StatusError = exports.UnfitRequestError = exports.CheckError = void 0;
 /** A check that got no decision and spent nothing. A denial or a silent node is not an error. */
 class CheckError extends Error {
     code;
@@ -19,10 +19,19 @@ class CheckError extends Error {
     }
 }
 exports.CheckError = CheckError;
-/** An invalid check that a caller's HTTP request can cause, without any fault of the application. */
+/** A check that is too long. A caller's HTTP request can cause that without any fault of the application. */
 class UnfitRequestError extends CheckError {
     constructor(message) {
         super("invalid", message);
     }
 }
 exports.UnfitRequestError = UnfitRequestError;
+/** A check that the node has answered with a status other than 0. */
+class StatusError extends CheckError {
+    status;
+    constructor(status, message) {
+        super("rejected", message);
+        this.status = status;
+    }
+}
+exports.StatusError = StatusError;

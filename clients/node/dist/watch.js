@@ -2,6 +2,11 @@
 // Observes what becomes of a response, where Node.js has no event for it.
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.afterCall = afterCall;
+exports.afterHead = afterHead;
+exports.headersIn = headersIn;
+exports.countBody = countBody;
+exports.bytesOf = bytesOf;
+exports.isBrokenOff = isBrokenOff;
 exports.afterHandshake = afterHandshake;
 exports.isFromExpressWs = isFromExpressWs;
 exports.waitWithCaller = waitWithCaller;
@@ -15,6 +20,57 @@ function afterCall(target, method, listener) {
             return result;
         },
     });
+}
+/**
+ * Calls `listener` once, when the status is known and before the caller can see it. `given` are the
+ * headers that were passed to `writeHead`.
+ */
+function afterHead(response, listener) {
+    let isKnown = false;
+    const handleStatus = (status, given) => {
+        if (isKnown)
+            return;
+        isKnown = true;
+        listener(status, given);
+    };
+    afterCall(response, "writeHead", (...args) => handleStatus(response.statusCode, headersIn(args)));
+    // A response whose caller has left ends without a head.
+    afterCall(response, "end", () => handleStatus(response.statusCode));
+    afterHandshake(response, handleStatus);
+}
+/** The object of headers among the arguments of `writeHead`. */
+function headersIn(args) {
+    const last = args[args.length - 1];
+    const isObject = typeof last === "object" && last !== null && !Array.isArray(last);
+    return isObject ? last : undefined;
+}
+/** Returns a function that tells how many bytes of the body the application has written. */
+function countBody(response) {
+    let bytes = 0;
+    afterCall(response, "write", (chunk, encoding) => (bytes += bytesOf(chunk, encoding)));
+    const end = response.end.bind(response);
+    const endAndCount = (...args) => {
+        // In HTTP/2, `end` passes its chunk to `write`, which must not count it again.
+        const total = bytes + bytesOf(args[0], args[1]);
+        const result = end(...args);
+        bytes = total;
+        return result;
+    };
+    // The function has a name of its own for the same reason as that of `addLines`.
+    response.end = endAndCount;
+    return () => bytes;
+}
+/** The size of what the arguments of `write` or `end` add to a body. */
+function bytesOf(chunk, encoding) {
+    if (typeof chunk !== "string")
+        return chunk instanceof Uint8Array ? chunk.length : 0;
+    return Buffer.byteLength(chunk, typeof encoding === "string" ? encoding : "utf8");
+}
+/** Whether the server has closed an HTTP/1 connection in the middle of a body, and not the caller. */
+function isBrokenOff(response, socket) {
+    if (response.req.httpVersionMajor !== 1 || !response.headersSent || response.writableEnded)
+        return false;
+    return !socket.readableEnded && (!socket.errored || socket.errored === response.errored);
 }
 /**
  * Calls `listener` with the status if a WebSocket library answers a handshake. Such a library writes

@@ -16,14 +16,24 @@ export function keepAddresses(): void {
   subscribe("http.server.request.start", (it) => (it as { socket: Socket }).socket.remoteAddress);
 }
 
-/** The caller's address. On a unix socket, there is one only if a proxy names it. */
-export function addressOf(request: {
+/** The parts of a request that tell its caller's address. */
+export interface Peer {
   ip: string | undefined;
   headers: IncomingHttpHeaders;
   socket: Socket;
-}): string | undefined {
-  const { ip } = request;
-  if (ip) return withoutPort(ip);
+  /** express has the setting `trust proxy` here. */
+  app?: { get(setting: string): unknown };
+  /** fastify has it only with `trustProxy`. */
+  ips?: string[] | undefined;
+}
+
+/** The caller's address. On a unix socket, there is one only if a proxy names it. */
+export function addressOf(request: Peer): string | undefined {
+  const reported = request.ip;
+  if (reported) {
+    const ip = withoutPort(reported);
+    return mayBeLocalProxy(request, ip) ? (forwardedAddress(request.headers, ip) ?? ip) : ip;
+  }
   const { server } = request.socket as { server?: Server };
   // An HTTP/2 stream that has ended no longer knows its server.
   if (!server) return request.socket.destroyed ? LOST_ADDRESS : undefined;
@@ -34,14 +44,21 @@ export function addressOf(request: {
   return forwarded ?? (typeof own === "string" ? undefined : LOST_ADDRESS);
 }
 
+function mayBeLocalProxy(request: Peer, ip: string): boolean {
+  if (request.headers["x-forwarded-for"] === undefined || !LOOPBACK.test(ip)) return false;
+  return request.app ? !request.app.get("trust proxy") : request.ips === undefined;
+}
+
 /**
  * The entry that a proxy on this host has added. No node reads the result as an address, so a forged
  * entry selects a bucket, but never an exemption.
  */
-function forwardedAddress(headers: IncomingHttpHeaders): string | undefined {
+function forwardedAddress(headers: IncomingHttpHeaders, peer?: string): string | undefined {
   const entries = String(headers["x-forwarded-for"] ?? "").split(",");
   const ip = withoutPort(entries.map((it) => it.trim()).findLast((it) => it !== "") ?? "");
-  return isIP(ip) === 0 ? undefined : `unix:${addressKey(ip)}`;
+  return isIP(ip) === 0 || ip === peer || `::ffff:${ip}` === peer
+    ? undefined
+    : `unix:${addressKey(ip)}`;
 }
 
 /** Some proxies forward the caller's port, which differs for each connection. */
@@ -71,6 +88,7 @@ function canonicalIpv6(ip: string): string {
   return new URL(`http://[${ip}]`).hostname.slice(1, -1);
 }
 
+const LOOPBACK = /^(?:::ffff:)?127\.|^::1$/i;
 const LOST_ADDRESS = "0.0.0.0";
 /** IPv4-mapped addresses, and those of NAT64 (RFC 6052). */
 const IPV4_PREFIXES = ["0:0:0:0:0:ffff", "64:ff9b:0:0:0:0"];

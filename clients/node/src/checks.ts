@@ -1,34 +1,37 @@
-// Turns an HTTP request into its checks (docs/connect/middleware.md#the-check).
+// Adds the check that the options describe to an HTTP request
+// (docs/connect/middleware.md#the-check).
 
-import type { Socket } from "node:net";
-import { addressKey, addressOf } from "./caller.js";
-import { headerKey, type HeaderLines } from "./header-key.js";
-import { routedEndpoints } from "./path.js";
-import { ATTRIBUTES_MAX } from "./request.js";
-import type { Bytes, Check, CheckOptions } from "./types.js";
+import { isDeepStrictEqual } from "node:util";
+import { addressOf, type Peer } from "./caller.js";
+import { chooseLines, type Forward, type HeaderLines } from "./forward.js";
+import type { Bytes, CheckOptions } from "./types.js";
 
 export type From<Request, Value> = (request: Request) => Value | Promise<Value>;
 
 /** The options of middleware that shape its check. */
 export interface CheckSources<Request> {
   /**
-   * The header that has the key, or a function. The default is the caller's address, with IPv6 cut
-   * to its /64 network. A request with a missing or empty key has the key `-`, which counts under
-   * its address.
+   * The header that has the key, or a function. The default is the key that `[request]` in the node's
+   * file names, or else the caller's address. A request with a missing or empty key has the key `-`,
+   * which counts under its address.
    */
   key?: { header: string } | From<Request, Bytes | null | undefined> | undefined;
-  /** Replaces the default: the method and the normalised path, as in `GET /users/7`. */
+  /** Replaces the default: the method and the path, as in `GET /users/7`. */
   endpoint?: From<Request, Bytes> | undefined;
-  /** Attributes in addition to `ip`, the caller's address. */
+  /** Attributes in addition to those that the node reads from the request. */
   attributes?: From<Request, CheckOptions["attributes"]> | undefined;
   /** The default is one request. */
   cost?: From<Request, CheckOptions["cost"]> | undefined;
 }
 
-export interface HttpRequest extends HeaderLines {
+export interface HttpRequest extends HeaderLines, Peer {
   method: string;
-  ip: string | undefined;
-  socket: Socket;
+}
+
+/** The target of a request, as its router sees it. */
+export interface Route extends Pick<Forward, "path" | "query"> {
+  /** Further escaped paths by which the application may route. */
+  otherPaths: string[];
 }
 
 /** What the application's functions have returned. */
@@ -38,40 +41,41 @@ interface OwnParts extends CheckOptions {
 
 export class CheckReader<Request extends HttpRequest> {
   readonly #sources: CheckSources<Request>;
-  readonly #keyHeader: string | undefined;
+  readonly #keyHeader: string;
   readonly #hasFunctions: boolean;
-  readonly #pathIgnores: string;
 
-  /** `ignoresCase` describes the router. Any router may ignore a trailing slash. */
-  constructor(sources: CheckSources<Request>, ignoresCase: boolean) {
+  constructor(sources: CheckSources<Request>) {
     const { key, endpoint, attributes, cost } = sources;
     this.#sources = sources;
-    this.#keyHeader = key && typeof key !== "function" ? key.header.toLowerCase() : undefined;
+    this.#keyHeader = key && typeof key !== "function" ? key.header.toLowerCase() : "";
     this.#hasFunctions = typeof key === "function" || [endpoint, attributes, cost].some(Boolean);
-    this.#pathIgnores = ignoresCase ? "case,slash" : "slash";
   }
 
   /**
-   * Returns a check for each reading of the path. Only the application's functions make that a
-   * promise, because each `await` shows in the profile of a request.
+   * Only the application's functions make the result a promise, because each `await` shows in the
+   * profile of a request.
    */
-  read(request: Request, targets: string[], isPreflight: boolean): Check[] | Promise<Check[]> {
-    const ip = addressOf(request);
-    const complete = (own: OwnParts): Check[] => {
-      let key = this.#keyHeader === undefined ? own.key : headerKey(request, this.#keyHeader);
-      if (isEmpty(key) && ip && (this.#sources.key === undefined || isPreflight))
-        key = addressKey(ip);
-      const endpoints =
-        own.endpoint == null ? endpointsOf(request.method, targets) : [own.endpoint];
-      const attributes = this.#attributesOf(ip, own);
-      return endpoints.map((endpoint) => ({
-        key: isEmpty(key) ? "-" : key,
-        endpoint,
-        attributes,
+  read(request: Request, route: Route, isPreflight: boolean): Forward | Promise<Forward> {
+    const address = addressOf(request) ?? "";
+    const complete = (own: OwnParts): Forward => {
+      const claim = this.#keyHeader === "" ? undefined : request.headers[this.#keyHeader];
+      const missing = this.#sources.key === undefined || isPreflight ? "" : NO_KEY;
+      const key = claim !== undefined ? "" : isEmpty(own.key) ? missing : own.key;
+      return {
+        key,
+        keyHeader: claim === undefined ? "" : this.#keyHeader,
+        localKey: claim === undefined ? key : localKeyOf(this.#keyHeader, String(claim)),
+        endpoint: own.endpoint ?? "",
+        attributes: own.attributes,
         cost: own.cost,
         details: true,
-        headers: true,
-      }));
+        method: request.method,
+        path: route.path,
+        query: route.query,
+        address,
+        notes: route.otherPaths.map((it) => ["path", it]),
+        request,
+      };
     };
     return this.#hasFunctions ? this.#callFunctions(request).then(complete) : complete({});
   }
@@ -85,23 +89,35 @@ export class CheckReader<Request extends HttpRequest> {
       cost: cost && (await cost(request)),
     };
   }
-
-  #attributesOf(ip: string | undefined, own: OwnParts): CheckOptions["attributes"] {
-    const attributes: Record<string, Bytes> = ip ? { ip } : {};
-    if (own.attributes) Object.assign(attributes, own.attributes);
-    if (own.endpoint == null && Object.keys(attributes).length < ATTRIBUTES_MAX)
-      attributes["path-ignores"] ??= this.#pathIgnores;
-    return attributes;
-  }
 }
 
-function endpointsOf(method: string, targets: string[]): string[] {
-  const endpoints: string[] = [];
-  for (const target of targets) endpoints.push(...routedEndpoints(method, target));
-  return endpoints;
+/** Whether two middlewares describe the same check of a request, apart from its path. */
+export function isSameCheck(outer: Forward, inner: Forward): boolean {
+  const partsOf = (it: Forward) => [
+    [it.localKey, isCredential(it.keyHeader), it.address, it.query, { ...it.attributes }, it.cost],
+    isEmpty(it.endpoint) ? { method: it.method } : it.endpoint,
+  ];
+  if (!isDeepStrictEqual(partsOf(outer), partsOf(inner))) return false;
+  // Middleware in between may have put a verified user in place of the caller's claim.
+  const { sent, keyHeader } = outer;
+  return !sent || isDeepStrictEqual(sent.lines, chooseLines(inner.request, sent.list, keyHeader));
+}
+
+/** Each spelling of one credential would otherwise have a bucket in a local limit. */
+export function localKeyOf(name: string, value: string): string {
+  const token = isCredential(name) ? CREDENTIAL.exec(value)?.[1] : undefined;
+  return token ?? (value.trim() || NO_KEY);
+}
+
+/** Whether the node drops a scheme from this header. */
+function isCredential(name: string): boolean {
+  return name.endsWith("authorization");
 }
 
 /** A value of another type is not empty, so that the check refuses it. */
-function isEmpty(key: Bytes | null | undefined): key is "" | null | undefined {
-  return key === null || key === undefined || key.length === 0;
+export function isEmpty(value: Bytes | null | undefined): value is "" | null | undefined {
+  return value === null || value === undefined || value.length === 0;
 }
+
+const NO_KEY = "-";
+const CREDENTIAL = /^(?:bearer|token|basic)\s+(?:token=)?"?([^\s,;"]+)/i;

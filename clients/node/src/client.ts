@@ -4,13 +4,23 @@
 import assert from "node:assert";
 import { setTimeout as sleep } from "node:timers/promises";
 import { needsPadding, parseAddresses } from "./address.js";
+import { addressKey } from "./caller.js";
 import { Keyring } from "./credentials.js";
 import { Dialer } from "./dialer.js";
 import { Failover, type Outcome } from "./failover.js";
+import { encodeForward, type Forward, type HeaderList } from "./forward.js";
 import type { ClientSettings } from "./link.js";
 import { LocalLimit } from "./local-limit.js";
-import { Pooler } from "./pooler.js";
-import { frameError, type ReplyRecord, STATUS_STARTING, statusError } from "./reply.js";
+import { type Caller, Pooler } from "./pooler.js";
+import {
+  type Forwarded,
+  frameError,
+  type Grant,
+  type ReplyRecord,
+  STATUS_OTHER_HEADERS,
+  STATUS_STARTING,
+  statusError,
+} from "./reply.js";
 import {
   byUnit,
   type EncodedCheck,
@@ -20,7 +30,6 @@ import {
   encodeSettlement,
   keyOf,
   pack,
-  type Settlement,
 } from "./request.js";
 import { Reservation } from "./reservation.js";
 import { type Delivery, type Manner, Overload, Sender } from "./sender.js";
@@ -79,6 +88,7 @@ export class Client {
   readonly #isPadded: boolean;
   readonly #maxWaitUs: number | null;
   readonly #onSilence: "allow" | "deny" | LocalLimit;
+  #headerList: HeaderList | undefined;
 
   /**
    * Whether the application has not chosen a policy.
@@ -152,7 +162,7 @@ export class Client {
       else if (outcome instanceof Overload) outcome = new Overload("not_asked");
       else outcome = await this.#send(group, "plain");
       for (const [index, check] of group.entries()) {
-        results.push(this.#resultOf(outcome, index, check));
+        results.push(this.#resultOf(outcome, index, check) as Answer | CheckError);
       }
     }
     let next = 0;
@@ -162,31 +172,17 @@ export class Client {
   }
 
   /** Decides like {@link check}, and holds the cost and any slots until they are settled. */
-  reserve(key: Bytes, options: ReserveOptions = {}): Promise<Reservation> {
-    return this.#reserve(key, options, false);
-  }
-
-  /**
-   * Like {@link reserve}, but the policy answers only in an outage, even with a fixed time-out.
-   *
-   * @internal
-   */
-  reserveStrictly(key: Bytes, options: ReserveOptions): Promise<Reservation> {
-    return this.#reserve(key, options, true);
-  }
-
-  async #reserve(key: Bytes, options: ReserveOptions, isStrict: boolean): Promise<Reservation> {
+  async reserve(key: Bytes, options: ReserveOptions = {}): Promise<Reservation> {
     const { cost = 1 } = options;
     const encoded = encodeReserve(key, { ...options, cost }, this.#maxWaitUs);
     const estimate = byUnit(cost);
-    const send = (settlement: EncodedCheck, op: Settlement["op"]) =>
-      isStrict && op === "commit" ? this.#commitStrictly(settlement) : this.#settle(settlement);
+    const send = (settlement: EncodedCheck) => this.#settle(settlement);
     const withoutId = (answer: Answer) => {
       const granted = answer.allowed ? Object.fromEntries(estimate) : {};
       return new Reservation({ answer, id: null, granted, ttlMs: null }, send);
     };
 
-    const delivery = await this.#send([encoded], isStrict ? "strict" : "plain");
+    const delivery = await this.#send([encoded], "plain");
     if (delivery instanceof Overload)
       return withoutId(this.#fallBack(encoded, delivery.silence, "deny"));
     const record = soleRecord(delivery);
@@ -230,21 +226,56 @@ export class Client {
   }
 
   /**
-   * Like {@link check}, but it shares frames under a fixed time-out too.
+   * Forwards a request for a middleware. A plain {@link Answer} means that no node has decided.
+   * A check shares frames under a fixed time-out too. A reserve reaches the policy only in an outage.
    *
    * @internal
    */
-  checkPooled(check: Check): Promise<Answer> {
-    return this.#call("check", check.key, check, true);
+  forward(forward: Forward, hasAllHeaders = false): Promise<Forwarded | Answer> {
+    return new Promise((resolve, reject) => {
+      const list = hasAllHeaders ? undefined : this.#headerList;
+      const check = encodeForward(forward, list, this.#maxWaitUs);
+      if (!forward.reserve) {
+        this.#pooler.send(check, { resolve, reject }, !this.#isPadded);
+        return;
+      }
+      void this.#send([check], "strict").then((delivery) => {
+        const result = this.#resultOf(delivery, 0, check);
+        if (result instanceof CheckError) reject(result);
+        else resolve(result);
+      });
+    });
   }
 
   /**
-   * Denies a check after the error `busy`, because a flood must not reach the policy.
+   * Decides a forwarded request after an error. An overload denies it, because a flood must not
+   * reach the policy.
    *
    * @internal
    */
-  denyOverload(check: Check): Answer {
-    return this.#fallBack(encodeCheck(check, this.#maxWaitUs), "overloaded", "deny");
+  decideWithoutNode(forward: Forward, silence: "overloaded" | "unreachable"): Answer {
+    const check = encodeForward(forward, this.#headerList, this.#maxWaitUs);
+    return this.#fallBack(check, silence, silence === "overloaded" ? "deny" : this.#onSilence);
+  }
+
+  /**
+   * The handle for the grant of a forwarded request.
+   *
+   * @internal
+   */
+  reservationOf(answer: Answer, { id, ttlMs }: Grant): Reservation {
+    return new Reservation({ answer, id, granted: {}, ttlMs }, (settlement, op) =>
+      op === "commit" ? this.#commitStrictly(settlement) : this.#settle(settlement),
+    );
+  }
+
+  /**
+   * Sends a report at once and only once, because a second one would count the response again.
+   *
+   * @internal
+   */
+  report(report: EncodedCheck): void {
+    void this.#sender.settle(report);
   }
 
   /**
@@ -265,7 +296,8 @@ export class Client {
   ): Promise<Answer> {
     return new Promise((resolve, reject) => {
       const check = encodeCall(op, key, options ?? {}, this.#maxWaitUs);
-      this.#pooler.send(check, { resolve, reject }, mayShare && !this.#isPadded);
+      const caller = { resolve: resolve as Caller["resolve"], reject };
+      this.#pooler.send(check, caller, mayShare && !this.#isPadded);
     });
   }
 
@@ -306,14 +338,21 @@ export class Client {
     }
   }
 
-  #resultOf(outcome: Delivery, index: number, check: EncodedCheck): Answer | CheckError {
+  #resultOf(
+    outcome: Delivery,
+    index: number,
+    check: EncodedCheck,
+  ): Answer | Forwarded | CheckError {
     if (outcome instanceof Overload) return this.#fallBack(check, outcome.silence, "deny");
     if (outcome instanceof CheckError) return outcome;
     if (typeof outcome === "string") return this.#fallBack(check, outcome);
     if (outcome.kind === "error") return frameError(outcome);
     const answer = outcome.answers[index] ?? assert.fail("a reply has an answer for each check");
     if (answer === STATUS_STARTING) return this.#fallBack(check, "starting");
-    return typeof answer === "number" ? statusError(answer) : answer;
+    if (answer === STATUS_OTHER_HEADERS) this.#headerList = undefined;
+    if (typeof answer === "number") return statusError(answer);
+    if ("list" in answer && answer.list) this.#headerList = answer.list;
+    return answer;
   }
 
   #fallBack(check: EncodedCheck, silence: Silence, policy = this.#onSilence): Answer {
@@ -335,7 +374,8 @@ export class Client {
       headers: null,
     };
     if (typeof policy === "string") return answer;
-    const verdict = policy.decide(check.op, keyOf(check), check.requests, nowMs(), check.ip);
+    const { key, requests, ip } = localViewOf(check);
+    const verdict = policy.decide(check.op, key, requests, nowMs(), ip);
     return withVerdict(answer, verdict, check.wantsDetails);
   }
 }
@@ -354,6 +394,18 @@ export function withVerdict(answer: Answer, verdict: Verdict, wantsDetails: bool
   };
 }
 
+/** What a local limit counts. */
+function localViewOf(check: EncodedCheck): { key: Buffer; requests: number; ip?: Bytes } {
+  const { forward, requests, ip } = check;
+  if (!forward) return { key: keyOf(check), requests, ip };
+  const { localKey, address, notes } = forward;
+  return {
+    key: Buffer.from(localKey.length > 0 ? localKey : addressKey(address) || "-"),
+    requests: notes.some(([name]) => name === "paid") ? 0 : requests,
+    ip: ip ?? (address || undefined),
+  };
+}
+
 /** The record of a frame with one request. Throws the {@link CheckError} of a refused one. */
 function soleRecord(outcome: Outcome | CheckError): ReplyRecord | Silence {
   if (outcome instanceof CheckError) throw outcome;
@@ -361,7 +413,7 @@ function soleRecord(outcome: Outcome | CheckError): ReplyRecord | Silence {
   if (outcome.kind === "error") throw frameError(outcome);
   const record = outcome.answers[0] ?? assert.fail("a reply has an answer for each check");
   if (typeof record === "number") throw statusError(record);
-  return record;
+  return "answer" in record ? assert.fail("only a forwarded request has such an answer") : record;
 }
 
 function settledOf({ units = [] }: EncodedCheck, record: ReplyRecord): Settled | Silence {

@@ -1,5 +1,6 @@
 // The entry point `rlnode/fastify`, for fastify 5.
 
+import { escape, unescape } from "node:querystring";
 import type {
   FastifyError,
   FastifyInstance,
@@ -7,6 +8,7 @@ import type {
   FastifyReply,
   FastifyRequest,
 } from "fastify";
+import type { Route } from "./checks.js";
 import { Client } from "./client.js";
 import { Gate, handleException, type LimitOptions, PASSED } from "./middleware.js";
 import type { Answer } from "./types.js";
@@ -36,11 +38,11 @@ export interface RateLimitOptions extends LimitOptions<FastifyRequest> {
  * and answers denials. It closes its client with the server, unless the options supply one.
  */
 export const rateLimit: FastifyPluginCallback<RateLimitOptions> = (app, options, done) => {
-  const { targetOf, ignoresCase } = routerView(app.initialConfig);
+  const routeOf = routerView(app.initialConfig);
   let client: Client, gate: Gate<FastifyRequest>;
   try {
     client = options.client ?? new Client();
-    gate = new Gate(client, options, ignoresCase);
+    gate = new Gate(client, options);
   } catch (error) {
     done(error as Error);
     return;
@@ -59,15 +61,11 @@ export const rateLimit: FastifyPluginCallback<RateLimitOptions> = (app, options,
 
   // With a callback, the handler runs only after `next`, however long a denial takes to send.
   const hook = (request: FastifyRequest, reply: FastifyReply, next: (error?: Error) => void) => {
-    const target = targetOf(request.url);
     gate
-      .rule(request, reply, target, ...withEmptyParameters(target, request.params))
-      .then(({ answer, headers, refusal, handleResponse }) => {
+      .rule(request, reply, routeOf(request))
+      .then(({ answer, refusal }) => {
         request.rlnode = answer;
-        reply.headers(headers);
-        if (handleResponse)
-          reply.raw.once("finish", () => handleResponse(reply.statusCode, reply.getHeaders()));
-        if (refusal) reply.code(refusal.status).send(refusal.body);
+        if (refusal) reply.code(refusal.status).headers(refusal.headers).send(refusal.body);
         else next();
       })
       .catch(next);
@@ -83,11 +81,8 @@ Object.assign(rateLimit, {
   [Symbol.for("plugin-meta")]: { name: "rlnode", fastify: "5.x" },
 });
 
-/** `targetOf` spells a URL as the router compares it. */
-function routerView(config: FastifyInstance["initialConfig"]): {
-  targetOf: (url: string) => string;
-  ignoresCase: boolean;
-} {
+/** Returns a function that splits a request's URL as the router does. */
+function routerView(config: FastifyInstance["initialConfig"]): (request: FastifyRequest) => Route {
   // The router's settings have two places, and the unused one may report the defaults.
   const places: { caseSensitive?: boolean; useSemicolonDelimiter?: boolean }[] = [
     config,
@@ -95,15 +90,16 @@ function routerView(config: FastifyInstance["initialConfig"]): {
   ];
   const ignoresCase = places.some((place) => place.caseSensitive === false);
   const delimiter = places.some((place) => place.useSemicolonDelimiter) ? /[?#;]/ : /[?#]/;
-  const targetOf = (url: string) => {
+  return ({ url, params }) => {
     // The router drops the scheme and the host first, whatever delimiters the host contains.
     const relative = url.startsWith("/") ? url : url.replace(/^https?:\/\/[^/?#]*(?=\/)/i, "");
     const end = relative.search(delimiter);
-    const sent = end < 0 ? relative : relative.slice(0, end);
-    const path = sent.includes("%") ? sent.split("%25").map(decodeIfValid).join("%25") : sent;
-    return ignoresCase ? path.toLowerCase() : path;
+    const path = end < 0 ? relative : relative.slice(0, end);
+    const otherPaths = withEmptyParameters(path, params);
+    // The node ignores only the case of ASCII, but this router also takes the Kelvin sign for `k`.
+    if (ignoresCase && /%[89a-f]|[^ -~]/i.test(path)) otherPaths.push(inLowerCase(path));
+    return { path, query: end < 0 ? "" : `?${relative.slice(end + 1)}`, otherPaths };
   };
-  return { targetOf, ignoresCase };
 }
 
 /** The router takes empty segments for a parameter, but the normal form would drop them. */
@@ -117,10 +113,7 @@ function withEmptyParameters(target: string, params: unknown): string[] {
   return isFilled ? [...readings].filter((it) => it !== target) : [];
 }
 
-function decodeIfValid(text: string): string {
-  try {
-    return decodeURI(text);
-  } catch {
-    return text;
-  }
+function inLowerCase(path: string): string {
+  const decoded = path.replace(/(?:%[89a-f][\da-f])+/gi, (it) => unescape(it));
+  return decoded.toLowerCase().replace(/[^ -~]+/g, (it) => escape(it));
 }

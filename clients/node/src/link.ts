@@ -177,7 +177,7 @@ export class Link {
       this.#handleNotice(frame, waitMs);
       return;
     }
-    const reply = decodeReply(bytes);
+    const reply = decodeReply(bytes, frame.checks);
     if (reply?.kind === "error" && reply.code === ERROR_NEEDS_PADDING && !frame.isPadded) {
       this.#settings.isPadded = true;
       this.#transmit(id, frame);

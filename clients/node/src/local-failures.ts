@@ -1,6 +1,7 @@
 // Counts failed requests while no node answers (docs/connect/middleware.md#overload-and-outages).
 // The caller passes in the time.
 
+import { unescape } from "node:querystring";
 import type { Bytes, Verdict } from "./types.js";
 
 /** The recent failures of each address at each endpoint. */
@@ -39,14 +40,13 @@ export class LocalFailures {
   }
 }
 
-/** Names an entry. Routers may ignore case and trailing slashes, so the name does too. */
+/** Names an entry. Routers may ignore escapes, case and extra slashes, so the name does too. */
 export function entryName(addressKey: string, endpoint: Bytes): string {
-  const bytes = Buffer.from(endpoint);
-  const end = bytes.findLastIndex((byte) => byte !== SLASH) + 1;
-  const path = bytes.toString("latin1", 0, Math.min(end, PART_BYTES_MAX));
+  const folded = unescape(Buffer.from(endpoint).toString()).toLowerCase().replace(/\/+/g, "/");
+  const path = Buffer.from(folded.replace(/\/$/, "")).toString("latin1", 0, PART_BYTES_MAX);
   // A framework that trusts its proxy takes any text for an address.
   const address = Buffer.from(addressKey).toString("latin1", 0, PART_BYTES_MAX);
-  return `${address}\n${path.replace(/[A-Z]+/g, (it) => it.toLowerCase())}`;
+  return `${address}\n${path}`;
 }
 
 const FAILURES_MAX = 5;
@@ -54,4 +54,3 @@ const PERIOD_MS = 60_000;
 /** With the bound on a name, the table stays within a few megabytes. */
 export const ENTRIES_MAX = 10_000;
 const PART_BYTES_MAX = 256;
-const SLASH = 0x2f;

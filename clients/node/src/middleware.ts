@@ -1,13 +1,19 @@
 // What the express middleware and the fastify plugin share: the rules of
 // docs/connect/middleware.md.
 
-import assert from "node:assert";
-import { setTimeout as sleep } from "node:timers/promises";
-import { isDeepStrictEqual } from "node:util";
-import { addressKey, addressOf, keepAddresses } from "./caller.js";
-import { CheckReader, type CheckSources, type From, type HttpRequest } from "./checks.js";
+import { addressKey, keepAddresses } from "./caller.js";
+import {
+  CheckReader,
+  type CheckSources,
+  type From,
+  type HttpRequest,
+  isEmpty,
+  isSameCheck,
+  type Route,
+} from "./checks.js";
 import { type Client, withVerdict } from "./client.js";
-import { type CrossOriginCall, crossOriginCall, type OwnHeaders, PreflightMemory } from "./cors.js";
+import { type CrossOriginCall, crossOriginCall, PreflightMemory } from "./cors.js";
+import type { Forward } from "./forward.js";
 import { entryName, LocalFailures } from "./local-failures.js";
 import {
   Hold,
@@ -17,21 +23,20 @@ import {
   unitOf,
   validateOutcome,
 } from "./outcome.js";
+import { type Forwarded, STATUS_OTHER_HEADERS, STATUS_UNSUPPORTED } from "./reply.js";
+import { reportResponse } from "./reports.js";
 import { byUnit } from "./request.js";
-import type { Reservation } from "./reservation.js";
 import {
+  addLines,
   completeRefusal,
-  type Headers,
+  isUndecided,
   type OwnRefusal,
-  rateLimitHeaders,
   type Refusal,
   refuseAnswer,
   refuseUnfit,
 } from "./responses.js";
-import { type Answer, type Check, CheckError, UnfitRequestError } from "./types.js";
+import { type Answer, CheckError, StatusError, UnfitRequestError } from "./types.js";
 import { waitWithCaller } from "./watch.js";
-
-type Spend = (check: Check) => Promise<Answer>;
 
 /** How a request becomes a check. A function may be async, and its errors go to the framework. */
 export interface LimitOptions<Request> extends CheckSources<Request> {
@@ -41,7 +46,7 @@ export interface LimitOptions<Request> extends CheckSources<Request> {
   skip?: From<Request, boolean> | undefined;
   /** Counts failures, and holds slots until the response ends. */
   outcome?: OutcomeOptions | undefined;
-  /** Returns the response in place of a 429. If it fails, the standard refusal is sent. */
+  /** Returns the response in place of a denial. If it fails, the standard refusal is sent. */
   onDenied?: ((request: Request, answer: Answer) => OwnRefusal | Promise<OwnRefusal>) | undefined;
   /** `false` leaves out `RateLimit*` and `X-RateLimit-*`. A refusal keeps `Retry-After`. */
   headers?: boolean | undefined;
@@ -53,18 +58,17 @@ export interface LimitOptions<Request> extends CheckSources<Request> {
 export interface Ruling {
   /** Absent if the request was skipped or its check is invalid. */
   answer?: Answer;
-  headers: Headers;
   /** The response to send instead of running the application. */
   refusal?: Refusal;
-  /** Present if the middleware wants to see the application's response. */
-  handleResponse?: (status: number, headers: OwnHeaders) => void;
 }
 
 /** How one middleware has decided a request. */
 interface Passage {
   /** The client that the application gave. All default clients ask the same node. */
   client: Client | undefined;
-  checks: Check[];
+  forward: Forward;
+  /** The paths with which the request was counted. */
+  paths: string[];
   answer: Answer;
   hold?: Hold;
   /** The table that counts a failure of the request, because no node does. */
@@ -119,171 +123,173 @@ export class Gate<Request extends HttpRequest> {
   readonly #silences: Tally = { requests: 0, warnAtMs: -Infinity };
   readonly #refusals: Tally = { requests: 0, warnAtMs: -Infinity };
   readonly #repeatAtMs = new Map<string, number>();
-  readonly #check: Spend = (check) => this.#client.checkPooled(check);
 
-  /** `ignoresCase` describes the router. */
-  constructor(client: Client, options: LimitOptions<Request>, ignoresCase: boolean) {
+  constructor(client: Client, options: LimitOptions<Request>) {
     if (options.outcome) validateOutcome(options.outcome);
     this.#client = client;
     this.#options = options;
-    this.#reader = new CheckReader(options, ignoresCase);
+    this.#reader = new CheckReader(options);
     keepAddresses();
   }
 
   /**
-   * Checks a request, and waits for its turn if a limit queues it. `targets` are its path as the
-   * router compares it, and any further readings. Rejects if the node rejects the check, or
-   * if an option's function fails or returns an invalid value.
+   * Forwards a request, and waits for its turn if a limit queues it. Rejects if the node rejects the
+   * check, or if an option's function fails or returns an invalid value.
    */
-  async rule(request: Request, reply: Reply, ...targets: [string, ...string[]]): Promise<Ruling> {
+  async rule(request: Request, reply: Reply, route: Route): Promise<Ruling> {
     const { client, skip, outcome } = this.#options;
-    if (skip && (await skip(request))) return { headers: {} };
-    const call = crossOriginCall(request.method, request.headers, targets[0]);
+    if (skip && (await skip(request))) return {};
+    const call = crossOriginCall(request.method, request.headers, route.path);
+    const read = this.#reader.read(request, route, call?.isPreflight ?? false);
+    const forward = read instanceof Promise ? await read : read;
+    // A path does not matter to a check that has an endpoint of its own.
+    const paths = isEmpty(forward.endpoint) ? [route.path, ...route.otherPaths] : ["/"];
     const earlier = passagesOf(request);
-    let passage: Passage;
+    const outers = earlier.filter((it) => it.client === client && isSameCheck(it.forward, forward));
+    const outer = outers.at(-1);
+    if (outer && this.#join(forward, paths, outers)) return { answer: outer.answer };
+
+    let result: Forwarded | Answer;
     try {
-      const read = this.#reader.read(request, targets, call?.isPreflight ?? false);
-      const checks = read instanceof Promise ? await read : read;
-      const equals = earlier.filter(
-        (it) => it.client === client && isDeepStrictEqual(it.checks, checks),
-      );
-      const joined = this.#join(equals);
-      if (joined) return { answer: joined.answer, headers: {} };
-      passage = outcome
-        ? await this.#reserve(request, reply, checks, equals, outcome)
-        : { client, checks, answer: await this.#decide(checks, this.#check) };
+      const asked = outcome ? asReserve(forward, outcome) : forward;
+      result = await this.#ask(asked);
+      forward.sent = asked.sent;
     } catch (error) {
       if (!(error instanceof UnfitRequestError)) throw error;
-      const refusal = this.#adapt(call, refuseUnfit(error.message));
-      return { headers: refusal.headers, refusal };
+      return { refusal: this.#adapt(call, refuseUnfit(431, error.message)) };
     }
-    const { answer } = passage;
-    const headers = this.#options.headers === false ? {} : rateLimitHeaders(answer);
-    if (!answer.allowed) {
-      const standard = this.#adapt(call, refuseAnswer(answer, headers));
-      const refusal = await this.#reword(request, answer, standard);
-      return { answer, headers: refusal.headers, refusal };
-    }
+    const decided = "answer" in result ? result : undefined;
+    if (decided?.status === 400)
+      return { refusal: this.#adapt(call, refuseUnfit(400, decided.detail)) };
+    const answer = "answer" in result ? result.answer : result;
+    const passage: Passage = { client, forward, paths, answer };
+    if (outcome && answer.allowed) this.#hold(request, reply, passage, outcome, decided);
+    if (!passage.answer.allowed) return this.#refuse(request, reply, call, passage.answer, decided);
+
+    if (outer && answer.limitName === "") passage.answer = outer.answer;
     (request as Passed)[PASSED] = { request, passages: [...earlier, passage] };
     const delayMs = answer.delayMs ?? Infinity;
     if (delayMs > 0 && !(await waitWithCaller(delayMs, request.socket, reply.raw))) {
       passage.hold?.abandon();
-      return { answer, headers: {}, refusal: CALLER_HAS_LEFT };
+      return { answer, refusal: CALLER_HAS_LEFT };
     }
-    const ruling: Ruling = { answer, headers };
+    this.#addLines(reply, decided);
+    if (decided?.reports) reportResponse(this.#client, decided.reports, reply);
     if (call?.isPreflight) {
-      ruling.handleResponse = (status, headers) =>
-        this.#preflights.remember(call, status, headers, performance.now());
+      reply.raw.once("finish", () =>
+        this.#preflights.remember(
+          call,
+          reply.raw.statusCode,
+          reply.getHeaders(),
+          performance.now(),
+        ),
+      );
     }
-    return ruling;
+    return { answer: passage.answer };
+  }
+
+  /**
+   * Returns whether the `outers`, which have made the same check, do all the work. Otherwise tells
+   * the node in notes what they have counted.
+   */
+  #join(forward: Forward, paths: string[], outers: Passage[]): boolean {
+    const { outcome } = this.#options;
+    const holds = outers.flatMap((it) => it.hold ?? []);
+    const owed: Forward["notes"] = [];
+    if (outcome) {
+      // The outer hold settles the buckets that both select, so it must know these failures too.
+      for (const hold of holds) if (hold.unit === unitOf(outcome)) hold.outcomes.push(outcome);
+      for (const unit of reservedUnits(outcome))
+        if (!holds.some((it) => it.units.includes(unit))) owed.push(["owed", unit]);
+      if (holds.length === 0) owed.push(["owed-slots", ""]);
+    }
+    const paid = new Set(outers.flatMap((it) => it.paths));
+    if (owed.length === 0 && paths.every((it) => paid.has(it))) return true;
+    forward.notes.push(...owed);
+    // Beyond the bound, a bucket counts the request twice rather than not at all.
+    for (const path of paid)
+      if (forward.notes.length < NOTES_MAX) forward.notes.push(["paid", path]);
+    return false;
+  }
+
+  /** Returns the node's answer, or else that of the policy. */
+  async #ask(forward: Forward, hasAllHeaders = false): Promise<Forwarded | Answer> {
+    let result: Forwarded | Answer;
+    try {
+      result = await this.#client.forward(forward, hasAllHeaders);
+    } catch (error) {
+      if (!(error instanceof CheckError)) throw error;
+      const status = error instanceof StatusError ? error.status : undefined;
+      if (status === STATUS_OTHER_HEADERS && !hasAllHeaders) return this.#ask(forward, true);
+      if (error.code === "credential") credentialErrorCount++;
+      if (error.code === "credential" || status === STATUS_UNSUPPORTED) {
+        this.#warn(
+          this.#refusals,
+          status ? OLD_NODE : `a credential was refused: ${error.message}`,
+        );
+        return this.#client.decideWithoutNode(forward, "unreachable");
+      }
+      if (error.code !== "busy") throw error;
+      result = this.#client.decideWithoutNode(forward, "overloaded");
+    }
+    if ("silence" in result)
+      this.#warn(this.#silences, `the node does not answer (${String(result.silence)})`);
+    return result;
+  }
+
+  /** Holds the request's reservation. If no node counts its failure, this process may deny it. */
+  #hold(
+    request: Request,
+    reply: Reply,
+    passage: Passage,
+    outcome: OutcomeOptions,
+    decided?: Forwarded,
+  ): void {
+    const { answer, forward } = passage;
+    const isLocal = answer.silence && outcome.failures && this.#client.hasDefaultPolicy;
+    const entry = isLocal && forward.address && localEntry(forward);
+    const failures = this.#failures;
+    const denial = entry && failures.denial(entry, performance.now());
+    if (denial) {
+      passage.answer = withVerdict(answer, denial, true);
+      return;
+    }
+    const reservation = decided?.grant && this.#client.reservationOf(answer, decided.grant);
+    passage.hold = new Hold(outcome, reservation, request.socket, reply, this.#report.bind(this));
+    if (!entry || passagesOf(request).some((it) => it.failures === failures)) return;
+    passage.hold.afterFailure(() => failures.add(entry, performance.now()));
+    passage.failures = failures;
+  }
+
+  async #refuse(
+    request: Request,
+    reply: Reply,
+    call: CrossOriginCall | undefined,
+    answer: Answer,
+    decided: Forwarded | undefined,
+  ): Promise<Ruling> {
+    const { onDenied } = this.#options;
+    const status = decided?.status ?? 429;
+    const refusal = this.#adapt(call, refuseAnswer(answer, status));
+    // The repeated answer to a preflight has another status, and is no denial.
+    if (refusal.status !== status || isUndecided(answer)) return { answer, refusal };
+    this.#addLines(reply, decided);
+    if (!onDenied) return { answer, refusal };
+    try {
+      return { answer, refusal: completeRefusal(await onDenied(request, answer), refusal) };
+    } catch (error) {
+      this.#report("`onDenied` failed, so the standard refusal is sent", String(error));
+      return { answer, refusal };
+    }
+  }
+
+  #addLines(reply: Reply, decided: Forwarded | undefined): void {
+    if (decided?.lines.length && this.#options.headers !== false)
+      addLines(reply.raw, decided.lines);
   }
 
   #adapt(call: CrossOriginCall | undefined, refusal: Refusal): Refusal {
     return call ? this.#preflights.adapt(call, refusal, performance.now()) : refusal;
-  }
-
-  /** Leaves the request to earlier middleware with equal checks, if that does all the work. */
-  #join(equals: Passage[]): Passage | undefined {
-    const { outcome } = this.#options;
-    if (!outcome) return equals.at(-1);
-    const unit = unitOf(outcome);
-    const joined = equals.find(({ hold }) => hold && (unit === undefined || unit === hold.unit));
-    joined?.hold?.outcomes.push(outcome);
-    return joined;
-  }
-
-  async #reserve(
-    request: Request,
-    reply: Reply,
-    checks: Check[],
-    equals: Passage[],
-    outcome: OutcomeOptions,
-  ): Promise<Passage> {
-    const { client } = this.#options;
-    // An earlier hold that only has slots must end, or the request would take two.
-    for (const { hold } of equals)
-      if (hold && hold.unit === undefined)
-        await Promise.race([hold.end(), sleep(HANDOVER_MS_MAX, null, { ref: false })]);
-    const cost = byUnit(equals.length > 0 ? 0 : (checks[0]?.cost ?? 1));
-    for (const unit of reservedUnits(outcome)) cost.set(unit, 1);
-    const readings = checks.map((it) => ({ ...it, cost: Object.fromEntries(cost) }));
-    const held: Reservation[] = [];
-    try {
-      const answer = await this.#decide(readings, async ({ key, ...check }) => {
-        const reserved = await this.#client.reserveStrictly(key, {
-          ...check,
-          ttlMs: outcome.ttlMs,
-        });
-        if (reserved.id !== null) held.push(reserved);
-        return reserved.answer;
-      });
-      if (!answer.allowed) return { client, checks, answer };
-      const entry = answer.silence && this.#localEntry(request, outcome, checks);
-      const denial = entry && this.#failures.denial(entry, performance.now());
-      if (denial) return { client, checks, answer: withVerdict(answer, denial, true) };
-      const hold = new Hold(
-        outcome,
-        held.splice(0),
-        request.socket,
-        reply,
-        this.#report.bind(this),
-      );
-      const failures = this.#failures;
-      if (!entry || passagesOf(request).some((it) => it.failures === failures))
-        return { client, checks, answer, hold };
-      hold.afterFailure(() => failures.add(entry, performance.now()));
-      return { client, checks, answer, hold, failures };
-    } finally {
-      // One reading may be reserved although another keeps the request from the application.
-      void Promise.allSettled(held.map((it) => it.release()));
-    }
-  }
-
-  /** The name under which this process counts the request's failure while no node does, if any. */
-  #localEntry(request: Request, outcome: OutcomeOptions, [check]: Check[]): string | undefined {
-    if (!outcome.failures || !this.#client.hasDefaultPolicy) return undefined;
-    const ip = addressOf(request);
-    return ip && entryName(addressKey(ip), check?.endpoint ?? "");
-  }
-
-  async #reword(request: Request, answer: Answer, refusal: Refusal): Promise<Refusal> {
-    const { onDenied } = this.#options;
-    if (!onDenied || refusal.status !== 429) return refusal;
-    try {
-      return completeRefusal(await onDenied(request, answer), refusal);
-    } catch (error) {
-      this.#report("`onDenied` failed, so the standard refusal is sent", String(error));
-      return refusal;
-    }
-  }
-
-  async #decide(readings: Check[], spend: Spend): Promise<Answer> {
-    const first = readings[0] ?? assert.fail("a path has a reading");
-    let answer: Answer;
-    try {
-      answer = await (readings.length > 1 ? this.#ask(readings, spend) : spend(first));
-    } catch (error) {
-      if (!(error instanceof CheckError)) throw error;
-      if (error.code === "credential") {
-        credentialErrorCount++;
-        this.#warn(this.#refusals, `a credential was refused: ${error.message}`);
-        return this.#client.fallBack(first);
-      }
-      if (error.code !== "busy") throw error;
-      answer = this.#client.denyOverload(first);
-    }
-    if (answer.silence) this.#warn(this.#silences, `the node does not answer (${answer.silence})`);
-    return answer;
-  }
-
-  async #ask(readings: Check[], spend: Spend): Promise<Answer> {
-    const peek = (check: Check): Check => ({ ...check, op: "peek", headers: false });
-    const checks = choose(readings, await this.#client.batch(readings.map(peek)));
-    for (const check of checks.slice(0, -1)) {
-      const answer = await spend(check);
-      if (!answer.allowed || answer.silence) return answer;
-    }
-    return spend(checks.at(-1) ?? assert.fail("a path has a reading"));
   }
 
   /** Warns, unless a warning about that problem is recent. */
@@ -303,19 +309,23 @@ export class Gate<Request extends HttpRequest> {
   }
 }
 
-/** Returns the first reading that meets the limits of all, or else all. */
-export function choose(readings: Check[], peeked: (Answer | CheckError)[]): Check[] {
-  // A caller must not shed a reading by its length.
-  for (const it of peeked) if (it instanceof UnfitRequestError) throw it;
-  const answers = peeked.filter((it): it is Answer => !(it instanceof CheckError || it.silence));
-  if (answers.length < readings.length) return readings;
-  const limits = answers.map(({ details }) => details.map(({ limitName }) => limitName));
-  const at = limits.findIndex((own) => limits.flat().every((name) => own.includes(name)));
-  return at < 0 || answers.some((it) => it.detailsCut) ? readings : readings.slice(at, at + 1);
+/** Makes `forward` reserve its cost, and one of each unit that its outcome may cost. */
+function asReserve(forward: Forward, outcome: OutcomeOptions): Forward {
+  const cost = byUnit(forward.cost ?? 1);
+  for (const unit of reservedUnits(outcome)) cost.set(unit, 1);
+  return { ...forward, cost: Object.fromEntries(cost), reserve: outcome };
+}
+
+/** The name under which this process counts a failure while no node does. */
+function localEntry({ address, endpoint, method, path }: Forward): string {
+  const routed = `${method === "HEAD" ? "GET" : method} ${path}`;
+  return entryName(addressKey(address), isEmpty(endpoint) ? routed : endpoint);
 }
 
 /** Nobody receives it, but it ends the response for other middleware. The status is nginx's. */
 const CALLER_HAS_LEFT: Refusal = { status: 499, headers: {} };
-/** How long a request waits for the commit that frees its earlier slots. */
-const HANDOVER_MS_MAX = 1000;
+const OLD_NODE =
+  "the node is older than 0.10.0 and cannot read forwarded requests, so upgrade it first";
+/** The most notes that a record may have. */
+const NOTES_MAX = 8;
 const WARN_EVERY_MS = 10_000;

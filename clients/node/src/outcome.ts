@@ -1,26 +1,26 @@
 // Counting by outcome (docs/connect/middleware.md#counting-by-outcome): holds a request's
-// reservations until its response has ended.
+// reservation until its response has ended.
 
 import type { OutgoingHttpHeaders, ServerResponse } from "node:http";
 import type { Socket } from "node:net";
 import { inspect } from "node:util";
 import { encodeReserve } from "./request.js";
 import type { Reservation } from "./reservation.js";
-import { afterCall, afterHandshake } from "./watch.js";
+import { afterCall, afterHandshake, afterHead, bytesOf, isBrokenOff } from "./watch.js";
 
 /** Makes middleware reserve each request, and hold its slots until the response ends. */
 export interface OutcomeOptions {
   /**
-   * The statuses that cost one `unit`, or a function that is not async. A hang-up, status 500 and
-   * an expiry cost one too, but see `errorUnit`. Without it, the middleware only holds slots.
+   * The statuses that cost one `unit`, or a function that is not async. A hang-up and an expiry
+   * cost one too, unless the server has had an error. Without it, the middleware only holds slots.
    */
   failures?:
     readonly number[] | ((status: number, headers: OutgoingHttpHeaders) => boolean) | undefined;
   /** The unit of the limits that count failures. The default is `"failures"`. */
   unit?: string | undefined;
   /**
-   * The unit that an exception or a 5xx status costs instead of `unit`, unless `failures` selects
-   * the response. Give it a limit without a lockout, so that an outage blocks nobody.
+   * The unit that an exception, a broken body or a 5xx status costs, unless `failures` selects the
+   * response. By default such an error costs nothing. Give the unit a limit without a lockout.
    */
   errorUnit?: string | undefined;
   /** How long a reservation outlives a crashed process. The default is the node's. */
@@ -65,13 +65,16 @@ export interface Reply {
   getHeaders(): Record<string, OutgoingHttpHeaders[string]>;
 }
 
-/** Renews the reservations of one request, and commits them when its response ends. */
+/** Renews the reservation of one request, and commits it when its response ends. */
 export class Hold {
   readonly unit: string | undefined;
   /** Inner middleware with the same unit adds its own. */
   readonly outcomes: OutcomeOptions[];
-  readonly #outcome: OutcomeOptions;
-  readonly #reservations: Reservation[];
+  /** The units that it has reserved. */
+  readonly units: string[];
+  readonly #errorUnit: string | undefined;
+  /** It is absent without a node, and after the commit. */
+  #reservation: Reservation | undefined;
   readonly #socket: Socket;
   readonly #reply: Reply;
   readonly #warn: (problem: string, detail: string) => void;
@@ -89,19 +92,20 @@ export class Hold {
 
   constructor(
     outcome: OutcomeOptions,
-    reservations: Reservation[],
+    reservation: Reservation | undefined,
     socket: Socket,
     reply: Reply,
     warn: (problem: string, detail: string) => void,
   ) {
     this.unit = unitOf(outcome);
     this.outcomes = [outcome];
-    this.#outcome = outcome;
-    this.#reservations = reservations;
+    this.units = reservedUnits(outcome);
+    this.#errorUnit = outcome.errorUnit;
+    this.#reservation = reservation;
     this.#socket = socket;
     this.#reply = reply;
     this.#warn = warn;
-    if (reservations.length === 0) return;
+    if (!reservation) return;
     this.#expiresAtMs = performance.now() + this.#ttlMs;
     this.#scheduleRenewal();
     this.#watch(reply.raw);
@@ -119,48 +123,42 @@ export class Hold {
 
   /** Calls `listener` if `failures` selects the response, before the caller can see that. */
   afterFailure(listener: () => void): void {
-    const response = this.#reply.raw;
-    let isKnown = false;
-    const handleStatus = (status: number) => {
-      if (isKnown) return;
-      isKnown = true;
+    afterHead(this.#reply.raw, (status) => {
       if (this.#isFailure(status)) listener();
-    };
-    // A response whose caller has left ends without a head.
-    for (const method of ["writeHead", "end"] as const)
-      afterCall(response, method, () => handleStatus(response.statusCode));
-    afterHandshake(response, handleStatus);
+    });
   }
 
   /** Commits, once. It never rejects. */
   async end(): Promise<void> {
     clearTimeout(this.#timer);
-    const reservations = this.#reservations.splice(0);
-    if (reservations.length === 0) return;
-    const cost = this.unit === undefined ? undefined : this.#cost();
+    const reservation = this.#reservation;
+    if (!reservation) return;
+    this.#reservation = undefined;
     try {
-      for (const settled of await Promise.all(reservations.map((it) => it.commit(cost)))) {
-        if (settled.silence) this.#warn(UNSETTLED, settled.silence);
-        for (const unit of settled.unknownUnits ?? [])
-          this.#warn(`no limit counts the unit \`${unit}\``, "set it as the `unit` of a limit");
-      }
+      const settled = await reservation.commit(this.unit === undefined ? undefined : this.#cost());
+      if (settled.silence) this.#warn(UNSETTLED, settled.silence);
+      for (const unit of settled.unknownUnits ?? [])
+        this.#warn(`no limit counts the unit \`${unit}\``, "set it as the `unit` of a limit");
     } catch (error) {
       this.#warn(UNSETTLED, String(error));
     }
   }
 
   get #ttlMs(): number {
-    return Math.min(...this.#reservations.map((it) => it.ttlMs ?? Infinity));
+    return this.#reservation?.ttlMs ?? Infinity;
   }
 
   #watch(response: ServerResponse): void {
     // Other middleware, such as a time-out, may have responded during the reserve.
     if (response.writableEnded) return void this.end();
-    afterCall(response, "write", (chunk, encoding) => {
-      const charset = typeof encoding === "string" ? (encoding as BufferEncoding) : undefined;
-      if (typeof chunk === "string" || chunk instanceof Uint8Array)
-        this.#bodyBytes += Buffer.byteLength(chunk, charset);
-    });
+    afterCall(
+      response,
+      "write",
+      (chunk, encoding) => (this.#bodyBytes += bytesOf(chunk, encoding)),
+    );
+    // A stream of HTTP/2 does not tell which side has ended it.
+    if (response.req.httpVersionMajor === 2)
+      afterCall(response, "destroy", () => (this.#hasThrown ||= !this.#isClosed));
     // After a hang-up, no event tells that the handler is over.
     afterCall(response, "end", () => {
       this.#isHandlerOver = true;
@@ -189,6 +187,7 @@ export class Hold {
     const needsBody = request.method !== "HEAD" && status !== 204 && Math.floor(status / 100) !== 3;
     const hasBody = this.#bodyBytes >= Number(this.#reply.getHeaders()["content-length"]);
     this.#hasHungUp = !headersSent || (needsBody && !hasBody);
+    this.#hasThrown ||= this.#hasHungUp && isBrokenOff(this.#reply.raw, this.#socket);
     // A stream usually stops without a call of `end`, and any other handler may.
     if (headersSent || this.#isHandlerOver) void this.end();
     else this.#giveUpAtMs = performance.now() + this.#ttlMs;
@@ -196,29 +195,24 @@ export class Hold {
 
   #cost(): Record<string, number> {
     const charged = this.#chargedUnit();
-    return Object.fromEntries(
-      reservedUnits(this.#outcome).map((it) => [it, Number(it === charged)]),
-    );
+    return Object.fromEntries(this.units.map((it) => [it, Number(it === charged)]));
   }
 
   #chargedUnit(): string | undefined {
     if (this.#isAbandoned) return undefined;
-    const { errorUnit } = this.#outcome;
     const status = this.#handshakeStatus ?? this.#reply.raw.statusCode;
-    // An error explains why a caller has left, but it does not excuse a wrong guess.
-    if (errorUnit !== undefined && (this.#hasThrown || Math.floor(status / 100) === 5))
-      return this.#isFailure(status) ? this.unit : errorUnit;
-    // In express, this status is all that earlier middleware sees of an exception.
-    const hasCrashed = this.#hasThrown || status === 500;
-    const isUnfinished = this.#hasHungUp || performance.now() >= this.#expiresAtMs;
-    return hasCrashed || isUnfinished || this.#isFailure(status) ? this.unit : undefined;
+    // An error explains why a caller has left, but it does not excuse a wrong guess. The status
+    // counts after an exception too, because an error handler may have turned that into a 401.
+    if (this.#isFailure(status) || (this.#hasThrown && this.#isFailure(500, {}))) return this.unit;
+    if (this.#hasThrown || Math.floor(status / 100) === 5) return this.#errorUnit;
+    return this.#hasHungUp || performance.now() >= this.#expiresAtMs ? this.unit : undefined;
   }
 
-  #isFailure(status: number): boolean {
+  #isFailure(status: number, headers?: OutgoingHttpHeaders): boolean {
     try {
       return this.outcomes.some(({ failures }) =>
         typeof failures === "function"
-          ? failures(status, this.#reply.getHeaders())
+          ? failures(status, headers ?? this.#reply.getHeaders())
           : failures?.includes(status),
       );
     } catch (error) {
@@ -238,12 +232,12 @@ export class Hold {
     if (this.#socket.destroyed) this.#handleClose();
     if (performance.now() >= this.#giveUpAtMs) return this.end();
     try {
-      const renewals = await Promise.all(this.#reservations.map((it) => it.renew()));
-      if (renewals.every((it) => it.accepted)) this.#expiresAtMs = performance.now() + this.#ttlMs;
+      const renewal = await this.#reservation?.renew();
+      if (renewal?.accepted) this.#expiresAtMs = performance.now() + this.#ttlMs;
     } catch (error) {
       this.#warn(UNSETTLED, String(error));
     }
-    if (this.#reservations.length > 0) this.#scheduleRenewal();
+    if (this.#reservation) this.#scheduleRenewal();
   }
 }
 

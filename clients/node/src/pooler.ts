@@ -1,17 +1,22 @@
 // Puts the calls of one turn of the event loop into one frame. A frame for each would cost the
 // application more CPU time than all the rest of a call.
 
+import type { Forwarded } from "./reply.js";
 import type { EncodedCheck } from "./request.js";
 import { CALLS_MAX, type Delivery, type Sender } from "./sender.js";
 import { type Answer, CheckError } from "./types.js";
 
-/** Waits for the answer to one check. */
+/** Waits for the answer to one check. Only a forwarded request can get a `Forwarded`. */
 export interface Caller {
-  resolve: (answer: Answer) => void;
+  resolve: (answer: Answer | Forwarded) => void;
   reject: (error: CheckError) => void;
 }
 
-type ResultOf = (delivery: Delivery, index: number, check: EncodedCheck) => Answer | CheckError;
+type ResultOf = (
+  delivery: Delivery,
+  index: number,
+  check: EncodedCheck,
+) => Answer | Forwarded | CheckError;
 
 export class Pooler {
   readonly #sender: Sender;
@@ -84,7 +89,10 @@ export class Pooler {
 
 /** Each check takes room for its record or its answer, whichever is larger. Both then fit a frame. */
 const POOL_BYTES_MAX = 64_000;
-/** It covers the details of about 50 limits, and the headers. */
+/**
+ * It covers the details of about 50 limits, and the headers. It also keeps a frame with a forwarded
+ * request below the 64 records that such a frame may have.
+ */
 const DETAILED_BYTES = 4000;
 /** It covers the headers. */
 const PLAIN_BYTES = 1000;

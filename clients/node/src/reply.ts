@@ -1,6 +1,14 @@
 // Decodes reply and error frames (docs/reference/protocol.md). This module does no I/O.
 
-import { FRAME_BYTES_MAX, HEADER_BYTES, MAGIC, NOTICE_BYTES, VERSION } from "./request.js";
+import { HeaderList } from "./forward.js";
+import {
+  type EncodedCheck,
+  FRAME_BYTES_MAX,
+  HEADER_BYTES,
+  MAGIC,
+  NOTICE_BYTES,
+  VERSION,
+} from "./request.js";
 import {
   type Answer,
   CheckError,
@@ -9,11 +17,12 @@ import {
   type Reason,
   type Settled,
   type SettleOutcome,
+  StatusError,
 } from "./types.js";
 
 /** An answer or a non-zero status for each check, or the rejection of the whole frame. */
 export type Reply =
-  | { kind: "answers"; answers: (ReplyRecord | number)[] }
+  | { kind: "answers"; answers: (ReplyRecord | Forwarded | number)[] }
   | { kind: "error"; code: number; versions: [lowest: number, highest: number] };
 
 /** An answer, with the part that an allowed reserve or a settlement adds. */
@@ -24,6 +33,27 @@ export interface ReplyRecord extends Answer {
   unknownCosts?: number;
 }
 
+/** The answer to a forwarded request. */
+export interface Forwarded {
+  answer: Answer;
+  grant: Grant | undefined;
+  /** The HTTP status. 400 means that the node cannot read the request, and `detail` says why. */
+  status: number;
+  detail: string;
+  /** The rate limit headers: names in lower case and values in turn. */
+  lines: string[];
+  list: HeaderList | undefined;
+  reports: WantedReports | undefined;
+}
+
+/** What a node wants to know of a response. */
+export interface WantedReports {
+  token: Buffer;
+  /** If it is empty, every status needs a report. */
+  statuses: number[];
+  needsBytes: boolean;
+}
+
 /** What a node has reserved. The amounts are in the order of the request's costs. */
 export interface Grant {
   id: string;
@@ -31,7 +61,9 @@ export interface Grant {
   amounts: number[];
 }
 
+export const STATUS_UNSUPPORTED = 1;
 export const STATUS_STARTING = 8;
+export const STATUS_OTHER_HEADERS = 12;
 export const ERROR_NEEDS_PADDING = 6;
 export const ERROR_OVERLOADED = 7;
 
@@ -71,8 +103,11 @@ export function decodeRefusal(frame: Buffer): string | undefined {
   return reply?.kind === "error" ? REFUSALS[reply.code] : undefined;
 }
 
-/** Decodes one whole frame. Returns `null` if it is malformed. */
-export function decodeReply(frame: Buffer): Reply | null {
+/**
+ * Decodes one whole frame. Returns `null` if it is malformed. `checks` tell which records answer a
+ * forwarded request. In any other record, the fields for middleware are skipped.
+ */
+export function decodeReply(frame: Buffer, checks: readonly EncodedCheck[] = []): Reply | null {
   if (frameLength(frame) !== frame.length) return null;
   const kind = frame.readUInt8(3);
   // An error frame is the same in every version.
@@ -83,11 +118,12 @@ export function decodeReply(frame: Buffer): Reply | null {
   if (kind !== KIND_REPLY || frame.readUInt8(2) !== VERSION) return null;
   if (frame.readUInt16LE(16) !== 0) return null;
 
-  const answers: (ReplyRecord | number)[] = [];
+  const answers: (ReplyRecord | Forwarded | number)[] = [];
   for (let at = HEADER_BYTES, left = frame.readUInt16LE(18); left > 0; left--) {
     const end = recordEnd(frame, at, frame.length, ANSWER_BYTES);
     if (end === null) return null;
-    const answer = frame.readUInt8(at + 2) || decodeAnswer(frame, at, end);
+    const isForwarded = checks[answers.length]?.forward !== undefined;
+    const answer = frame.readUInt8(at + 2) || decodeAnswer(frame, at, end, isForwarded);
     if (answer === null) return null;
     answers.push(answer);
     at = end;
@@ -98,8 +134,8 @@ export function decodeReply(frame: Buffer): Reply | null {
 /** The error for a check with a non-zero status. */
 export function statusError(status: number): CheckError {
   const meaning = STATUSES[status] ?? "upgrade the client to learn why";
-  return new CheckError(
-    "rejected",
+  return new StatusError(
+    status,
     `the node refused the check with status \`${status}\`: ${meaning}`,
   );
 }
@@ -116,7 +152,12 @@ export function frameError({ code, versions }: Reply & { kind: "error" }): Check
   );
 }
 
-function decodeAnswer(frame: Buffer, start: number, end: number): ReplyRecord | null {
+function decodeAnswer(
+  frame: Buffer,
+  start: number,
+  end: number,
+  isForwarded: boolean,
+): ReplyRecord | Forwarded | null {
   const nameEnd = start + ANSWER_BYTES + frame.readUInt8(start + 6);
   if (nameEnd > end) return null;
   const details: Detail[] = [];
@@ -147,7 +188,7 @@ function decodeAnswer(frame: Buffer, start: number, end: number): ReplyRecord | 
     detailsCut: (flags & 2) !== 0,
     headers: null,
   };
-  if (flags & FLAG_SETTLED) {
+  if (flags & FLAG_SETTLED && !isForwarded) {
     if (at + SETTLED_BYTES > end) return null;
     const outcome = OUTCOMES[frame.readUInt8(at)] ?? null;
     const ttlMs = frame.readUInt32LE(at + 1) || null;
@@ -155,15 +196,60 @@ function decodeAnswer(frame: Buffer, start: number, end: number): ReplyRecord | 
     if (at + SETTLED_BYTES === end) return { ...answer, settled };
     return { ...answer, settled, unknownCosts: frame.readUInt8(at + SETTLED_BYTES) };
   }
-  if (flags & FLAG_GRANT) {
-    const grant = decodeGrant(frame.subarray(at, end));
-    if (grant === null) return null;
-    answer.grant = grant;
-    at += GRANT_BYTES + 8 * grant.amounts.length;
-  }
-  answer.headers = decodeHeaders(frame, at, end);
+  const grant = flags & FLAG_GRANT ? decodeGrant(frame.subarray(at, end)) : undefined;
+  if (grant === null) return null;
+  if (grant) at += GRANT_BYTES + 8 * grant.amounts.length;
   if (flags & FLAG_HIDES_QUOTA) answer.hidesQuota = true;
+  if (isForwarded) return decodeForwarded(frame, at, end, { answer, grant, flags });
+  if (grant) answer.grant = grant;
+  answer.headers = decodeHeaders(frame, at, end);
   return answer;
+}
+
+function decodeForwarded(
+  frame: Buffer,
+  start: number,
+  end: number,
+  { answer, grant, flags }: Pick<Forwarded, "answer" | "grant"> & { flags: number },
+): Forwarded | null {
+  const tokenAt = start + FORWARDED_BYTES;
+  if (!(flags & FLAG_FORWARDED) || tokenAt > end) return null;
+  const statusesAt = tokenAt + frame.readUInt16LE(start + 6);
+  const detailAt = statusesAt + frame.readUInt16LE(start + 8);
+  const linesAt = detailAt + frame.readUInt16LE(start + 10);
+  const listAt = linesAt + frame.readUInt16LE(start + 12);
+  const listEnd = listAt + frame.readUInt16LE(start + 14);
+  if (listEnd > end) return null;
+
+  const text = frame.toString("latin1", linesAt, listAt);
+  const lines = text === "" ? [] : text.split("\n");
+  // Node.js would throw at an invalid header, and do so in the application's code.
+  if (!LINES.test(text)) return null;
+  answer.headers = { rateLimit: "", rateLimitPolicy: "" };
+  for (let at = 0; at < lines.length; at += 2) {
+    if (lines[at] === "ratelimit") answer.headers.rateLimit = lines[at + 1] ?? "";
+    if (lines[at] === "ratelimit-policy") answer.headers.rateLimitPolicy = lines[at + 1] ?? "";
+  }
+
+  let reports: WantedReports | undefined;
+  if (statusesAt > tokenAt) {
+    const statuses: number[] = [];
+    for (let at = statusesAt; at + 1 < detailAt; at += 2) statuses.push(frame.readUInt16LE(at));
+    // A copy does not keep the whole frame in memory during a long response.
+    const token = Buffer.from(frame.subarray(tokenAt, statusesAt));
+    reports = { token, statuses, needsBytes: (flags & FLAG_NEEDS_BYTES) !== 0 };
+  }
+  const listId = frame.readUInt32LE(start + 2);
+  const names = listId === 0 ? undefined : frame.toString("latin1", listAt, listEnd).split("\n");
+  return {
+    answer,
+    grant,
+    status: frame.readUInt16LE(start),
+    detail: linesAt > detailAt ? frame.toString("utf8", detailAt, linesAt) : "",
+    lines,
+    list: names && new HeaderList(listId, names),
+    reports,
+  };
 }
 
 function decodeGrant(bytes: Buffer): Grant | null {
@@ -242,9 +328,13 @@ const ANSWER_BYTES = 64;
 const DETAIL_BYTES = 48;
 const GRANT_BYTES = 21;
 const SETTLED_BYTES = 5;
+const FORWARDED_BYTES = 16;
 const FLAG_GRANT = 4;
 const FLAG_SETTLED = 8;
+const FLAG_NEEDS_BYTES = 32;
 const FLAG_HIDES_QUOTA = 64;
+const FLAG_FORWARDED = 128;
+const LINES = /^(?:[\w-]+\n[ -~]*(?:\n|$))*$/;
 const OUTCOMES: readonly SettleOutcome[] = [
   "ok",
   "pending",

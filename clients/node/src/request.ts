@@ -1,6 +1,7 @@
 // Validates checks and encodes request frames (docs/reference/protocol.md). This module does no
 // I/O.
 
+import type { Forward } from "./forward.js";
 import {
   type Bytes,
   type Check,
@@ -21,6 +22,8 @@ export const FRAME_BYTES_MAX = 65_507;
 /** A valid check in its wire form, with the parts that a local limit needs. */
 export interface EncodedCheck {
   record: Buffer;
+  /** Where the fields after the costs begin. */
+  tailAt: number;
   op: Operation;
   /** The cost in the unit `requests`. */
   requests: number;
@@ -31,6 +34,8 @@ export interface EncodedCheck {
   answerBytes: number;
   /** The units that a settlement names, in their order. */
   units?: string[];
+  /** The request that a middleware forwards. */
+  forward?: Forward | undefined;
 }
 
 /**
@@ -104,13 +109,20 @@ export function encodeSettlement(id: string, { op, cost, ttlMs }: Settlement): E
 
 /** Whether `check` takes a reservation. */
 export function isReserve(check: EncodedCheck): boolean {
-  return check.record[2] === RESERVE;
+  return check.record[2] === RESERVE || check.forward?.reserve !== undefined;
 }
 
 /** Turns checks into peeks. Returns `undefined` if one of them has another operation. */
 export function asPeeks(checks: readonly EncodedCheck[]): EncodedCheck[] | undefined {
-  if (!checks.every(({ record }) => record[2] === CHECK || record[2] === PEEK)) return undefined;
-  return checks.map((it) => ({ ...it, record: Buffer.from(it.record).fill(PEEK, 2, 3) }));
+  if (checks.some(isReserve)) return undefined;
+  if (!checks.every(({ record }) => [CHECK, PEEK, FORWARD].includes(record.readUInt8(2))))
+    return undefined;
+  return checks.map((it) => {
+    const record = Buffer.from(it.record);
+    if (it.forward) record[it.tailAt] = MODES.peek;
+    else record[2] = PEEK;
+    return { ...it, record };
+  });
 }
 
 /**
@@ -125,33 +137,39 @@ export function byUnit(cost: Cost | undefined): Map<string, number> {
 }
 
 /** The fields that follow the costs in a reserve or a settlement. */
-function encodeTail({ headers, ttlMs = 0 }: ReserveOptions, minimums: number[]): Buffer {
-  if (!Number.isFinite(ttlMs) || ttlMs < 0) {
-    refuse(`the time to live \`${ttlMs}\` is invalid; give 0 or more milliseconds`);
-  }
+function encodeTail({ headers, ttlMs }: ReserveOptions, minimums: number[]): Buffer {
   const tail = Buffer.alloc(5 + 8 * minimums.length);
   if (headers) tail.write(HEADERS_TAIL);
-  // The node cuts a long time anyway.
-  let at = tail.writeUInt32LE(Math.min(Math.ceil(ttlMs), 0xffff_ffff), 1);
+  let at = tail.writeUInt32LE(ttlOf(ttlMs), 1);
   for (const amount of minimums) at = tail.writeBigUInt64LE(BigInt(amount), at);
   return tail;
 }
 
-function encodeRecord(
+/** The field for a time to live. */
+export function ttlOf(ttlMs = 0): number {
+  if (!Number.isFinite(ttlMs) || ttlMs < 0) {
+    refuse(`the time to live \`${ttlMs}\` is invalid; give 0 or more milliseconds`);
+  }
+  // The node cuts a long time anyway.
+  return Math.min(Math.ceil(ttlMs), 0xffff_ffff);
+}
+
+/** `tail` follows the costs. A number leaves that many bytes for the caller to fill. */
+export function encodeRecord(
   operation: number,
   key: Bytes,
   check: CheckOptions,
-  tail: Bytes,
+  tail: Bytes | number,
   maxWaitUs: number | null,
 ): EncodedCheck {
   const { endpoint = "", details = false, headers = false } = check;
   const attributes = check.attributes ? Object.entries(check.attributes) : [];
   const costs = costsOf(check.cost);
   const keyBytes = sizeOf(key, "the key");
-  if (keyBytes === 0) refuse("the key is empty; send at least one byte");
+  if (keyBytes === 0 && operation < REPORT) refuse("the key is empty; send at least one byte");
   const endpointBytes = sizeOf(endpoint, "the endpoint");
   const variableBytes = keyBytes + endpointBytes + attributesSize(attributes) + costsSize(costs);
-  const length = FIXED_BYTES + variableBytes + tail.length;
+  const length = FIXED_BYTES + variableBytes + (typeof tail === "number" ? tail : tail.length);
   if (length > RECORD_BYTES_MAX) {
     throw new UnfitRequestError(
       `the check has \`${length}\` bytes; shorten it to ${RECORD_BYTES_MAX}`,
@@ -180,10 +198,12 @@ function encodeRecord(
     at = record.writeBigUInt64LE(BigInt(amount), at);
     at = writeBytes(record, unit, at);
   }
-  if (tail.length > 0) writeBytes(record, tail, at);
+  if (typeof tail !== "number") writeBytes(record, tail, at);
 
   return {
     record,
+    tailAt: at,
+    forward: undefined,
     op: OPERATIONS[operation - 1] ?? "check",
     requests: costs.find(isRequests)?.[1] ?? 1,
     ip: check.attributes?.ip,
@@ -298,7 +318,7 @@ function attributesSize(attributes: [string, Bytes][]): number {
 }
 
 /** Callers without a type checker can pass anything, and the record must be written in full. */
-function sizeOf(value: unknown, what: string, name?: string): number {
+export function sizeOf(value: unknown, what: string, name?: string): number {
   if (typeof value === "string")
     return isShortAscii(value) ? value.length : Buffer.byteLength(value);
   if (value instanceof Uint8Array) return value.length;
@@ -307,7 +327,7 @@ function sizeOf(value: unknown, what: string, name?: string): number {
 }
 
 /** Returns the offset after the bytes, like the numeric methods of `Buffer`. */
-function writeBytes(target: Buffer, value: Bytes, at: number): number {
+export function writeBytes(target: Buffer, value: Bytes, at: number): number {
   if (typeof value !== "string") target.set(value, at);
   else if (!isShortAscii(value)) return at + target.write(value, at);
   else
@@ -323,9 +343,10 @@ function isShortAscii(text: string): boolean {
 }
 
 /** The method of `Buffer` would check the range again. */
-function writeUint16(target: Buffer, value: number, at: number): void {
+export function writeUint16(target: Buffer, value: number, at: number): number {
   target[at] = value;
   target[at + 1] = value >> 8;
+  return at + 2;
 }
 
 function refuse(message: string): never {
@@ -337,6 +358,9 @@ const CHECK = 1;
 const PEEK = 2;
 const RESERVE = 5;
 const SETTLEMENTS = { commit: 6, release: 7, renew: 8 };
+export const REPORT = 10;
+export const FORWARD = 11;
+export const MODES = { check: 0, reserve: 2, peek: 3 };
 const HEADERS_TAIL = "H";
 /** The letters `WAIT`. */
 const TRAILER_MAGIC = 0x5449_4157;
@@ -346,7 +370,7 @@ const KIND_HELLO = 5;
 const FIXED_BYTES = 14;
 const RECORD_BYTES_MAX = FRAME_BYTES_MAX - HEADER_BYTES;
 const CHECKS_MAX = 256;
-export const ATTRIBUTES_MAX = 16;
+const ATTRIBUTES_MAX = 16;
 const COSTS_MAX = 4;
 const NAME_BYTES_MAX = 64;
 const ANSWER_BYTES = 193;

@@ -1,7 +1,8 @@
 // The headers and the responses that the middleware sends for an answer.
 
-import { validateHeaderName, validateHeaderValue } from "node:http";
+import { type ServerResponse, validateHeaderName, validateHeaderValue } from "node:http";
 import type { Answer } from "./types.js";
+import { headersIn } from "./watch.js";
 
 export type Headers = Record<string, string>;
 
@@ -14,7 +15,7 @@ export interface Refusal {
 
 /** The application's own response to a denial. */
 export interface OwnRefusal {
-  /** From 200 to 599. The default is 429. */
+  /** From 200 to 599. The default is that of the standard refusal, which is usually 429. */
   status?: number | undefined;
   /** They replace the middleware's headers of the same names. */
   headers?: Readonly<Headers> | undefined;
@@ -41,34 +42,62 @@ export function completeRefusal(own: OwnRefusal, standard: Refusal): Refusal {
   return { status, headers, body: Buffer.from(isJson ? JSON.stringify(body) : body) };
 }
 
-/** The response to a denial, with those rate limit headers. */
-export function refuseAnswer(answer: Answer, limitHeaders: Headers): Refusal {
-  const headers = { ...limitHeaders };
-  if (answer.retryAfterMs !== null) {
-    headers["Retry-After"] = String(Math.max(toSeconds(answer.retryAfterMs), 1));
-  }
-  const isUndecided = answer.silence !== null && answer.limitName === "";
-  return refuse(headers, isUndecided ? UNAVAILABLE : denial(answer));
-}
-
-/** The response to a request that cannot become a check. */
-export function refuseUnfit(detail: string): Refusal {
-  return refuse({}, { type: BLANK, title: "Bad Request", status: 400, detail });
-}
-
-/** The rate limit headers. An answer of the policy has none. */
-export function rateLimitHeaders(answer: Answer): Headers {
+/** The response to a denial. */
+export function refuseAnswer(answer: Answer, status: number): Refusal {
   const headers: Headers = {};
-  if (answer.silence !== null || answer.hidesQuota) return headers;
-  if (answer.limit !== null && answer.remaining !== null) {
-    headers["X-RateLimit-Limit"] = String(answer.limit);
-    headers["X-RateLimit-Remaining"] = String(answer.remaining);
-    if (answer.resetAtMs !== null)
-      headers["X-RateLimit-Reset"] = String(toSeconds(answer.resetAtMs));
+  if (answer.retryAfterMs !== null) {
+    headers["Retry-After"] = String(Math.max(Math.ceil(answer.retryAfterMs / 1000), 1));
   }
-  if (answer.headers?.rateLimit) headers.RateLimit = answer.headers.rateLimit;
-  if (answer.headers?.rateLimitPolicy) headers["RateLimit-Policy"] = answer.headers.rateLimitPolicy;
-  return headers;
+  return refuse(headers, isUndecided(answer) ? UNAVAILABLE : denial(answer, status));
+}
+
+/** Whether no limit has decided, not even a local one. */
+export function isUndecided(answer: Answer): boolean {
+  return answer.silence !== null && answer.limitName === "";
+}
+
+/** The response to a request that the node cannot read, or that does not fit in a frame. */
+export function refuseUnfit(status: 400 | 431, detail: string): Refusal {
+  const title = status === 400 ? "Bad Request" : "Request Header Fields Too Large";
+  return refuse({}, { type: BLANK, title, status, detail });
+}
+
+/**
+ * Adds the node's `lines` when the head is written, unless the application or an inner middleware
+ * has set a header of the same family by then. A mix would describe no real quota.
+ */
+export function addLines(response: ServerResponse, lines: string[]): void {
+  // eslint-disable-next-line @typescript-eslint/unbound-method -- It is applied to `response`.
+  const writeHead = response.writeHead as (...args: unknown[]) => ServerResponse;
+  const writeWithLines = (...args: unknown[]) => {
+    if (response.headersSent) return writeHead.apply(response, args);
+    const given = headersIn(args);
+    const taken: string[] = [];
+    for (const name of response.getHeaderNames()) noteFamily(name, taken);
+    for (const name in given) noteFamily(name, taken);
+    // In a profile, `setHeader` costs more than a copy of the headers that fastify gives.
+    const all = given && Object.assign({}, given);
+    for (let at = 0; at < lines.length; at += 2) {
+      const name = lines[at] ?? "";
+      if (taken.length > 0 && taken.includes(familyOf(name))) continue;
+      if (all) all[name] = lines[at + 1];
+      else response.setHeader(name, lines[at + 1] ?? "");
+    }
+    if (all) args[args.length - 1] = all;
+    return writeHead.apply(response, args);
+  };
+  // V8 allocates a function in the old generation if its literal is assigned to a property. It would
+  // keep the whole response alive until the next full collection.
+  response.writeHead = writeWithLines;
+}
+
+function noteFamily(name: string, families: string[]): void {
+  if (/ratelimit/i.test(name)) families.push(familyOf(name.toLowerCase()));
+}
+
+function familyOf(name: string): string {
+  if (name.startsWith("x-ratelimit-")) return "x-ratelimit-*";
+  return /^ratelimit-(?:limit|remaining|reset)$/.test(name) ? "ratelimit-*" : name;
 }
 
 /** A body of the type `application/problem+json` (RFC 9457). */
@@ -80,7 +109,7 @@ interface Problem extends Record<string, unknown> {
 }
 
 /** The body that the node's `GET /v1/auth` sends for the same denial. */
-function denial({ limitName, retryAfterMs, ...answer }: Answer): Problem {
+function denial({ limitName, retryAfterMs, ...answer }: Answer, status: number): Problem {
   const reason = answer.reason ?? "unknown";
   const isQuota = ["limit", "share", "isolated", "full"].includes(reason);
   const subject = limitName === "" ? "denied" : `denied by \`${limitName}\``;
@@ -88,7 +117,7 @@ function denial({ limitName, retryAfterMs, ...answer }: Answer): Problem {
   const violated = answer.details.filter((detail) => !detail.shadow && !detail.allowed);
   return {
     ...(isQuota ? QUOTA_EXCEEDED : { type: BLANK, title: "Request is denied" }),
-    status: 429,
+    status,
     detail: `${subject} (${reason}); ${retry}`,
     "violated-policies": violated.map((detail) => detail.limitName),
     limit_name: limitName,
@@ -110,10 +139,6 @@ function refuse(headers: Headers, problem: Problem): Refusal {
     },
     body: Buffer.from(JSON.stringify(problem)),
   };
-}
-
-function toSeconds(ms: number): number {
-  return Math.ceil(ms / 1000);
 }
 
 const BLANK = "about:blank";

@@ -161,9 +161,19 @@ export class CheckError extends Error {
   }
 }
 
-/** An invalid check that a caller's HTTP request can cause, without any fault of the application. */
+/** A check that is too long. A caller's HTTP request can cause that without any fault of the application. */
 export class UnfitRequestError extends CheckError {
   constructor(message: string) {
     super("invalid", message);
+  }
+}
+
+/** A check that the node has answered with a status other than 0. */
+export class StatusError extends CheckError {
+  constructor(
+    readonly status: number,
+    message: string,
+  ) {
+    super("rejected", message);
   }
 }

@@ -1,6 +1,6 @@
 // Observes what becomes of a response, where Node.js has no event for it.
 
-import type { IncomingMessage, ServerResponse } from "node:http";
+import type { IncomingMessage, OutgoingHttpHeaders, ServerResponse } from "node:http";
 import type { Socket } from "node:net";
 
 /** Calls `listener` with the arguments of each call of a method, after that call. */
@@ -17,6 +17,66 @@ export function afterCall<Method extends string>(
       return result;
     },
   });
+}
+
+/**
+ * Calls `listener` once, when the status is known and before the caller can see it. `given` are the
+ * headers that were passed to `writeHead`.
+ */
+export function afterHead(
+  response: ServerResponse,
+  listener: (status: number, given?: OutgoingHttpHeaders) => void,
+): void {
+  let isKnown = false;
+  const handleStatus = (status: number, given?: OutgoingHttpHeaders) => {
+    if (isKnown) return;
+    isKnown = true;
+    listener(status, given);
+  };
+  afterCall(response, "writeHead", (...args) => handleStatus(response.statusCode, headersIn(args)));
+  // A response whose caller has left ends without a head.
+  afterCall(response, "end", () => handleStatus(response.statusCode));
+  afterHandshake(response, handleStatus);
+}
+
+/** The object of headers among the arguments of `writeHead`. */
+export function headersIn(args: unknown[]): OutgoingHttpHeaders | undefined {
+  const last = args[args.length - 1];
+  const isObject = typeof last === "object" && last !== null && !Array.isArray(last);
+  return isObject ? (last as OutgoingHttpHeaders) : undefined;
+}
+
+/** Returns a function that tells how many bytes of the body the application has written. */
+export function countBody(response: ServerResponse): () => number {
+  let bytes = 0;
+  afterCall(response, "write", (chunk, encoding) => (bytes += bytesOf(chunk, encoding)));
+  const end = response.end.bind(response) as (...args: unknown[]) => ServerResponse;
+  const endAndCount = (...args: unknown[]) => {
+    // In HTTP/2, `end` passes its chunk to `write`, which must not count it again.
+    const total = bytes + bytesOf(args[0], args[1]);
+    const result = end(...args);
+    bytes = total;
+    return result;
+  };
+  // The function has a name of its own for the same reason as that of `addLines`.
+  response.end = endAndCount;
+  return () => bytes;
+}
+
+/** The size of what the arguments of `write` or `end` add to a body. */
+export function bytesOf(chunk: unknown, encoding: unknown): number {
+  if (typeof chunk !== "string") return chunk instanceof Uint8Array ? chunk.length : 0;
+  return Buffer.byteLength(
+    chunk,
+    typeof encoding === "string" ? (encoding as BufferEncoding) : "utf8",
+  );
+}
+
+/** Whether the server has closed an HTTP/1 connection in the middle of a body, and not the caller. */
+export function isBrokenOff(response: ServerResponse, socket: Socket): boolean {
+  if (response.req.httpVersionMajor !== 1 || !response.headersSent || response.writableEnded)
+    return false;
+  return !socket.readableEnded && (!socket.errored || socket.errored === response.errored);
 }
 
 /**

@@ -2,15 +2,14 @@
 
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
-import { Socket } from "node:net";
 import { test, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
 import { type Answer, CheckError, Client, type ClientOptions } from "../src/index.js";
 import { Gate } from "../src/middleware.js";
-import type { Reply } from "../src/outcome.js";
 import { CALLS_MAX } from "../src/sender.js";
 import { ScriptedNode, type Transport } from "./scripted-node.js";
+import { pass } from "./servers.js";
 import { PACKAGE } from "./fixtures.js";
 import { blockEventLoop, PATIENT_MS, until } from "./waiting.js";
 
@@ -90,9 +89,7 @@ test("refuses the call beyond the bound, and close ends those in progress", asyn
   const calls = keys(CALLS_MAX).map((key) => client.check(key));
   await assert.rejects(client.check("a"), { name: "CheckError", code: "busy" });
   assert.deepEqual((await client.batch([{ key: "a" }])).map(summary), ["busy"]);
-  const request = { method: "GET", headers: {}, ip: "192.0.2.1", socket: new Socket() };
-  const gate = new Gate(client, { warn: () => undefined }, false);
-  assert.equal((await gate.rule(request, {} as Reply, "/")).refusal?.status, 503);
+  assert.equal(await pass(new Gate(client, { warn: () => undefined })), 503);
   await until(() => node.frames.length === 1024);
   client.close();
   const causes = new Set((await Promise.all(calls)).map(summary));

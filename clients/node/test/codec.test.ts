@@ -2,6 +2,7 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { encodeForward, type Forward, HeaderList } from "../src/forward.js";
 import { decodeReply, frameId } from "../src/reply.js";
 import {
   encodeCheck,
@@ -138,11 +139,45 @@ for (const { file, answers } of reservations.settlements) {
     const reply = decodeReply(bytesOf(file));
     assert(reply?.kind === "answers");
     assert.deepEqual(
-      reply.answers.map((it) => typeof it === "object" && it.settled),
+      reply.answers.map((it) => typeof it === "object" && "settled" in it && it.settled),
       answers.map(({ ttl_ms, ...rest }) => ({ ...rest, ttlMs: ttl_ms || null, silence: null })),
     );
   });
 }
+
+test("encodes middleware_request.hex, and decodes middleware_reply.hex", () => {
+  const forward: Forward = {
+    ...{ key: "", keyHeader: "x-api-key", localKey: "ann", cost: { failures: 1 }, details: true },
+    ...{ method: "POST", path: "/login", query: "?a=1", address: "192.0.2.1" },
+    notes: [
+      ["paid", "/api/login"],
+      ["owed", "failures"],
+    ],
+    request: { headers: { host: "shop", "x-api-key": "ann" } },
+    reserve: { ttlMs: 30_000 },
+  };
+  const checks = [encodeForward(forward, new HeaderList(9, []), null)];
+  // This client sends names in lower case.
+  const vector = bytesOf("middleware_request.hex");
+  vector.write("x-api-key", vector.indexOf("X-Api-Key"));
+  assert.deepEqual(encodeFrame(7n, checks, false), vector);
+
+  const bytes = bytesOf("middleware_reply.hex");
+  for (let length = 64; length < bytes.length - 20; length++)
+    assert.equal(decodeReply(Buffer.from(bytes).fill(length, 20, 21), checks), null);
+  const reply = decodeReply(bytes, checks);
+  assert(
+    reply?.kind === "answers" && typeof reply.answers[0] === "object" && "list" in reply.answers[0],
+  );
+  const { answer, status, lines, list, reports } = reply.answers[0];
+  assert.deepEqual([answer.remaining, status, lines], [9, 200, ["x-ratelimit-limit", "10"]]);
+  assert.deepEqual([list?.id, list?.has("X_Forwarded.For"), list?.has("accept")], [9, true, false]);
+  assert.deepEqual(reports, {
+    token: Buffer.from("opaque"),
+    statuses: [401, 403],
+    needsBytes: true,
+  });
+});
 
 test("refuses a record that ends within its reservation or outcome", () => {
   for (const file of ["reservation_reply_allowed.hex", "reservation_reply_settled.hex"]) {
@@ -205,7 +240,7 @@ test("skips header values that are not printable", () => {
   frame.write("\n", frame.indexOf("r=0"));
   const reply = decodeReply(frame);
   assert(reply?.kind === "answers" && typeof reply.answers[0] === "object");
-  assert.equal(reply.answers[0].headers, null);
+  assert("headers" in reply.answers[0] && reply.answers[0].headers === null);
 });
 
 test("refuses a check beyond a bound, and accepts one at the bound", () => {

@@ -41,7 +41,7 @@ test("a full table drops its oldest entry, and denies no stranger", () => {
 });
 
 test("spellings of an endpoint share an entry, whose name is bounded", () => {
-  assert.equal(entryName("a", "POST /Login//"), entryName("a", Buffer.from("post /login")));
+  assert.equal(entryName("a", "POST //%4Cogin//"), entryName("a", Buffer.from("post /login")));
   assert.equal(entryName("a".repeat(999), "b".repeat(999)).length, 513);
 });
 

@@ -10,6 +10,7 @@ import { text } from "node:stream/consumers";
 import { test, type TestContext } from "node:test";
 import express5, { type Request } from "express";
 import Fastify, { type FastifyRequest, type FastifyServerOptions } from "fastify";
+import { addressKey } from "../src/caller.js";
 import * as forExpress from "../src/express.js";
 import * as forFastify from "../src/fastify.js";
 import { type Answer, Client, type ClientOptions, LocalLimit } from "../src/index.js";
@@ -40,7 +41,6 @@ const onFastify =
     const app = Fastify({ trustProxy: true, ...settings });
     await app.register(forFastify.rateLimit, options);
     app.get("/api/login", (request) => handler(request.rlnode));
-    app.get("/api/log!n", (request) => handler(request.rlnode));
     await app.listen({ host: "127.0.0.1", port: 0 });
     return app.server;
   };
@@ -72,11 +72,6 @@ const FRAMEWORKS = {
 };
 
 for (const [name, serve] of Object.entries(FRAMEWORKS)) {
-  const attributesOf = (ip: string) => ({
-    ip,
-    "path-ignores": name === "fastify" ? "slash" : "case,slash",
-  });
-
   test(`${name}: a silent node causes one warning, however many requests pass`, async (t) => {
     const warnings: string[] = [];
     const { node, send } = await setUp(t, serve, { warn: (it) => warnings.push(it) });
@@ -87,27 +82,8 @@ for (const [name, serve] of Object.entries(FRAMEWORKS)) {
     ]);
   });
 
-  test(`${name}: two readings count once, unless each meets a limit of its own`, async (t) => {
-    const { node, send } = await setUp(t, serve);
-    const [decoded, literal] = ["GET /api/a/b", "GET /api/a%2Fb"];
-    const cases: [string[], string[], string[]][] = [
-      [["all"], ["all"], [decoded]],
-      [["all"], ["all", "route"], [literal]],
-      [["files"], ["route"], [decoded, literal]],
-    ];
-    for (const [first, second, checked] of cases) {
-      node.frames.length = 0;
-      node.answerWith(({ endpoint }) => ({ details: endpoint === decoded ? first : second }));
-      await send({ path: "/api/a%2Fb" });
-      assert.deepEqual(
-        node.checks.filter(({ op }) => op === "check").map((it) => it.endpoint),
-        checked,
-      );
-    }
-  });
-
   test(`${name}: the application keeps all sixteen attributes`, async (t) => {
-    const own = Object.fromEntries(Array.from({ length: 15 }, (_, at) => [`a${at}`, "x"]));
+    const own = Object.fromEntries(Array.from({ length: 16 }, (_, at) => [`a${at}`, "x"]));
     const { send } = await setUp(t, serve, { attributes: () => own });
     assert.equal((await send()).status, 200);
   });
@@ -121,7 +97,7 @@ for (const [name, serve] of Object.entries(FRAMEWORKS)) {
       headers: ['"a";r=99', '"a";q=100'],
     }));
     const startMs = performance.now();
-    const { status, limits } = await send();
+    const { status, limits } = await send({ path: "/api/login?a=1", headers: { host: "shop" } });
     assert(performance.now() - startMs >= 290);
     assert.equal(status, 200);
     assert.deepEqual(limits, {
@@ -132,11 +108,19 @@ for (const [name, serve] of Object.entries(FRAMEWORKS)) {
       "ratelimit-policy": '"a";q=100',
     });
     assert.equal(served[0]?.remaining, 99);
+    assert.deepEqual(served[0].headers, { rateLimit: '"a";r=99', rateLimitPolicy: '"a";q=100' });
     assert.deepEqual(
-      node.checks.map((it) => [it.op, it.key, it.endpoint, it.attributes, it.costs]),
-      [["check", "127.0.0.1", "GET /api/login", attributesOf("127.0.0.1"), {}]],
+      node.checks.map((it) => [
+        it.mode,
+        it.key,
+        it.method,
+        it.target,
+        it.address,
+        it.host,
+        it.wants_details,
+      ]),
+      [[0, "", "GET", "/api/login?a=1", "127.0.0.1", "shop", true]],
     );
-    assert(node.checks.every((it) => it.wants_details && it.wants_headers));
   });
 
   test(`${name}: an unmatched request gets no headers`, async (t) => {
@@ -178,15 +162,13 @@ for (const [name, serve] of Object.entries(FRAMEWORKS)) {
       reason: 5,
       name: "",
       retry_ns: null,
-      reset_at_ms: null,
-      headers: [],
+      http_status: 403,
     }));
     const { status, limits, body } = await send();
-    assert.equal(status, 429);
-    assert.deepEqual(Object.keys(limits), ["x-ratelimit-limit", "x-ratelimit-remaining"]);
+    assert.deepEqual([status, limits], [403, {}]);
     assert.match(
       body,
-      /"about:blank","title":"Request is denied".*"denied \(banned\); no wait helps"/,
+      /"about:blank","title":"Request is denied","status":403.*"denied \(banned\); no wait helps"/,
     );
   });
 
@@ -223,54 +205,51 @@ for (const [name, serve] of Object.entries(FRAMEWORKS)) {
       return url.endsWith("long") ? "k".repeat(70_000) : "alice";
     };
     const { node, served, send } = await setUp(t, serve, { key });
-    assert.equal((await send({ path: "/api/login?long" })).status, 400);
-    assert.equal((await send({ path: "/api/files/../login" })).status, 400);
+    assert.equal((await send({ path: "/api/login?long" })).status, 431);
     assert.equal((await send({ path: "/api/login?throw" })).status, 500);
     assert.equal((await send({ path: "/api/login?number" })).status, 500);
+    node.answerWith(() => ({ allowed: false, http_status: 400, detail: "two keys" }));
+    assert.match((await send()).body, /"status":400,"detail":"two keys"/);
     node.answerWith(() => ({ status: 4 }));
     assert.equal((await send()).status, 500);
     assert.deepEqual(served, []);
   });
 
-  test(`${name}: the default key is the address, or its IPv6 network`, async (t) => {
-    const { node, send } = await setUp(t, serve);
-    for (const [ip, key] of Object.entries({
-      "192.0.2.7": "192.0.2.7",
-      "::ffff:192.0.2.7": "192.0.2.7",
-      "::FFFF:c000:207": "192.0.2.7",
-      "2001:0DB8:1:2:3:4:5:6": "2001:db8:1:2::/64",
-      "2001:db8::5:6:7:8": "2001:db8::/64",
-      "2001::4:5:6:7:8": "2001:0:0:4::/64",
-      "fe80::1%eth0": "fe80::/64",
-      "::1": "::/64",
-      "64:ff9b::192.0.2.7": "192.0.2.7",
-      "64:ff9b:1:0::c000:207": "64:ff9b:1::c000:207",
-    })) {
-      await send({ headers: { "X-Forwarded-For": ip } });
-      assert.deepEqual(
-        [node.checks.at(-1)?.key, node.checks.at(-1)?.attributes],
-        [key, attributesOf(ip)],
-      );
-    }
+  test(`${name}: an old node leaves the request to the policy, with a warning`, async (t) => {
+    const warnings: string[] = [];
+    const { node, send } = await setUp(t, serve, {
+      onSilence: "deny",
+      warn: (it) => warnings.push(it),
+    });
+    node.answerWith(() => ({ status: 1 }));
+    assert.equal((await send()).status, 503);
+    assert.match(warnings.join(), /upgrade it first; requests decided without a node: 1$/);
   });
 
-  test(`${name}: a forwarded port makes no new key`, async (t) => {
-    const byAddress = await setUp(t, serve);
+  test(`${name}: the address has no port`, async (t) => {
+    const { node, send } = await setUp(t, serve);
     for (const ip of ["192.0.2.7:5001", "[2001:db8::7]:5002"])
-      await byAddress.send({ headers: { "X-Forwarded-For": ip } });
+      await send({ headers: { "X-Forwarded-For": ip } });
     assert.deepEqual(
-      byAddress.node.checks.map(({ key }) => key),
-      ["192.0.2.7", "2001:db8::/64"],
+      node.checks.map((it) => it.address),
+      ["192.0.2.7", "2001:db8::7"],
     );
   });
 
-  test(`${name}: a header gives the key, and a missing one is a dash`, async (t) => {
+  test(`${name}: a missing key header gives a dash, except in a preflight`, async (t) => {
     const { node, send } = await setUp(t, serve, { key: { header: "X-Api-Key" } });
-    for (const headers of [{ "x-api-key": "alice" }, { "x-api-key": "" }, {}])
-      await send({ headers });
+    for (const headers of [{ "x-api-key": "alice" }, {}]) await send({ headers });
+    await send({
+      method: "OPTIONS",
+      headers: { origin: "a", "access-control-request-method": "GET" },
+    });
     assert.deepEqual(
-      node.checks.map(({ key }) => key),
-      ["alice", "-", "-"],
+      node.checks.map((it) => [it.key, it.key_header]),
+      [
+        ["", "x-api-key"],
+        ["-", ""],
+        ["", ""],
+      ],
     );
   });
 
@@ -287,47 +266,75 @@ for (const [name, serve] of Object.entries(FRAMEWORKS)) {
     await send();
     assert.deepEqual(
       node.checks.map(({ key, endpoint, attributes, costs }) => [key, endpoint, attributes, costs]),
-      [["alice", "login", { ip: "127.0.0.1", plan: "pro" }, { bytes: 7 }]],
+      [["alice", "login", { plan: "pro" }, { bytes: 7 }]],
     );
   });
 }
 
-const EXPRESS_SPELLINGS = [
-  "/API/Login",
-  "/api/login/",
-  "/api/login?a/../b",
-  "/api/login\\#",
-  "ftp://host/api/login",
-];
-const lenient = {
-  caseSensitive: false,
-  ignoreTrailingSlash: true,
-  ignoreDuplicateSlashes: true,
-  useSemicolonDelimiter: true,
+test("an address has the key of its IPv6 network, unless it stands for an IPv4 one", () => {
+  for (const [ip, key] of Object.entries({
+    "192.0.2.7": "192.0.2.7",
+    "::FFFF:c000:207": "192.0.2.7",
+    "2001:0DB8:1:2:3:4:5:6": "2001:db8:1:2::/64",
+    "2001::4:5:6:7:8": "2001:0:0:4::/64",
+    "fe80::1%eth0": "fe80::/64",
+    "::1": "::/64",
+    "64:ff9b:1:0::c000:207": "64:ff9b:1::c000:207",
+  }))
+    assert.equal(addressKey(ip), key);
+});
+
+/** For each target that a caller sends, the one that is forwarded and any notes. */
+const EXPRESS_TARGETS = {
+  "/API/Login/?a/../b#c": "/API/Login/?a/../b",
+  "/api/login\\#?a": "/api/login/",
+  "ftp://host/api/login": "/api/login",
+  "/api?a": "/api?a",
+  "/api/": "/api/",
 };
-const SPELLINGS: [name: string, serve: Serve, endpoint: string, paths: string[]][] = [
-  ["express 4", onExpress(express4), "GET /api/login", EXPRESS_SPELLINGS],
-  ["express 5", onExpress(express5), "GET /api/login", EXPRESS_SPELLINGS],
-  ["fastify", onFastify(), "GET /api/log!n", ["/api/%6cog%21n?a", "http://host/api/log!n"]],
+const lenient = { caseSensitive: false, useSemicolonDelimiter: true };
+const TARGETS: [name: string, serve: Serve, targets: Record<string, string>][] = [
+  ["express 4", onExpress(express4), EXPRESS_TARGETS],
+  ["express 5", onExpress(express5), EXPRESS_TARGETS],
+  ["fastify", onFastify(), { "/%6c;a?b": "/%6c;a?b", "http://host;/api/login": "/api/login" }],
   [
     "lenient fastify",
     onFastify({ routerOptions: lenient }),
-    "GET /api/login",
-    ["/API/%4Cogin", "//api//login/", "/api/login;a", "http://host;/api/login"],
+    { "/api/login;a/b": "/api/login?a/b", "/%E2%84%AA%C3%89": "/%E2%84%AA%C3%89,path,/k%C3%A9" },
   ],
 ];
 
-for (const [name, serve, endpoint, paths] of SPELLINGS) {
-  test(`${name}: all spellings that reach a handler are one endpoint`, async (t) => {
+for (const [name, serve, targets] of TARGETS) {
+  test(`${name}: forwards the path that the router matches`, async (t) => {
     const { node, send } = await setUp(t, serve);
-    for (const path of paths) {
-      for (const method of ["GET", "HEAD"]) {
-        assert.equal((await send({ method, path })).status, 200, path);
-        assert.equal(node.frames.pop()?.checks[0]?.endpoint, endpoint, path);
-      }
-    }
+    for (const path of Object.keys(targets)) await send({ path });
+    assert.deepEqual(
+      node.checks.map((it) => [it.target, ...it.notes].join()),
+      Object.values(targets),
+    );
   });
 }
+
+test("express: after a rewrite, an inner middleware names the path that is paid", async (t) => {
+  const { node, served, send } = await setUp(t, async (options, handler) => {
+    const limit = forExpress.rateLimit(options);
+    const app = express5().use(limit, (request, _, next) => {
+      request.url = "/new";
+      next();
+    });
+    app.get("/new", limit, (request, response) => response.send(handler(request.rlnode)));
+    const server = app.listen(0, "127.0.0.1");
+    await once(server, "listening");
+    return server;
+  });
+  node.answerWith(({ notes }) => ({ name: notes.length > 0 ? "" : "outer" }));
+  await send();
+  assert.deepEqual(
+    [node.checks[1]?.target, node.checks[1]?.notes],
+    ["/new", [["paid", "/api/login"]]],
+  );
+  assert.equal(served[0]?.limitName, "outer");
+});
 
 test("fastify: a wildcard of nothing but slashes still meets its limit", async (t) => {
   const node = await ScriptedNode.start(t);
@@ -340,15 +347,11 @@ test("fastify: a wildcard of nothing but slashes still meets its limit", async (
   for (const url of ["/files/", "/files//", "/files///"]) {
     node.frames.length = 0;
     assert.equal((await app.inject({ url })).body, "ran");
-    const endpoints = node.frames.flatMap(({ checks }) => checks.map((it) => it.endpoint));
-    assert.ok(
-      endpoints.some((it) => it.startsWith("GET /files/")),
-      url,
-    );
+    assert.match(String(node.checks[0]?.notes), /^path,\/files\/-/, url);
   }
 });
 
-test("fastify: keeps case by default, and can check after it has read the body", async (t) => {
+test("fastify: can check after it has read the body", async (t) => {
   const node = await ScriptedNode.start(t);
   const app = Fastify();
   t.after(() => app.close());
@@ -362,12 +365,12 @@ test("fastify: keeps case by default, and can check after it has read the body",
   const headers = { "content-type": "application/json" };
   await fetch(`${url}/Login`, { method: "POST", headers, body: '{"user":"alice"}' });
   assert.deepEqual(
-    node.checks.map(({ key, endpoint }) => [key, endpoint]),
-    [["alice", "POST /Login"]],
+    node.checks.map(({ key, target }) => [key, target]),
+    [["alice", "/Login"]],
   );
 });
 
-test("fastify: a caller that cancels its HTTP/2 stream still has an address", async (t) => {
+test("fastify: a caller that cancels its HTTP/2 stream has an address, a host and no pseudo-header", async (t) => {
   const node = await ScriptedNode.start(t);
   const app = Fastify({ http2: true });
   t.after(() => app.close());
@@ -379,9 +382,12 @@ test("fastify: a caller that cancels its HTTP/2 stream still has an address", as
   await app.register(forFastify.rateLimit, { client });
   const ran = new Promise((resolve) => app.get("/", resolve));
   const session = connect(await app.listen({ host: "127.0.0.1", port: 0 }));
-  session.request({ ":path": "/" }).on("error", () => undefined);
+  session.request({ ":path": "/", ":authority": "shop", a: "b" }).on("error", () => undefined);
   await ran;
-  assert.equal(node.checks[0]?.key, "0.0.0.0");
+  assert.deepEqual(
+    node.checks.map((it) => [it.address, it.host, it.headers]),
+    [["0.0.0.0", "shop", [["a", "b"]]]],
+  );
 });
 
 for (const [name, serve] of Object.entries(FRAMEWORKS)) {

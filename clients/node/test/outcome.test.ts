@@ -6,7 +6,7 @@ import { get, type IncomingMessage, type ServerResponse } from "node:http";
 import type { AddressInfo } from "node:net";
 import { test, type TestContext } from "node:test";
 import { Client } from "../src/index.js";
-import { allow, deny, ScriptedNode } from "./scripted-node.js";
+import { allow, ScriptedNode, type SeenCheck } from "./scripted-node.js";
 import { type Handler, type Options, SERVERS } from "./servers.js";
 import { PATIENT_MS, until } from "./waiting.js";
 
@@ -38,7 +38,9 @@ for (const [name, serve] of SERVERS) {
       [answering(200), LOGIN, { failures: 0 }],
       [answering(404), LOGIN, { failures: 0 }],
       [answering(401), LOGIN, { failures: 1 }],
-      [crash, LOGIN, { failures: 1 }],
+      // As failures, the errors of an outage got the application's users blocked.
+      [crash, LOGIN, { failures: 0 }],
+      [crash, { outcome: { failures: [500] } }, { failures: 1 }],
       [answering(503), LOGIN, { failures: 0 }],
       [answering(401), { outcome: {} }, {}],
       [answering(200), { outcome: { failures: crash } }, { failures: 1 }],
@@ -55,7 +57,6 @@ for (const [name, serve] of SERVERS) {
     }
   });
 
-  // As failures, the errors of an outage got the application's users blocked.
   test(`${name}: errors can have their own unit`, async (t) => {
     const afterHangUp = (status: number) => (it: ServerResponse) =>
       it.once("close", () => it.writeHead(status).end()).socket?.destroy();
@@ -65,13 +66,16 @@ for (const [name, serve] of SERVERS) {
       [answering(501), { failures: 1 }],
       [answering(503), { errors: 1 }],
       [crash, { errors: 1 }],
+      [(it) => it.write("a", () => it.destroy(new Error("broken"))), { errors: 1 }],
       [afterHangUp(200), { failures: 1 }],
       [afterHangUp(504), { errors: 1 }],
     ];
     const outcome = { failures: [501], errorUnit: "errors" };
     for (const [handler, cost] of cases) {
       const { node, url, committed } = await setUp(t, handler, { outcome }, LOGIN);
-      await fetch(url).catch(() => undefined);
+      await fetch(url)
+        .then((it) => it.text())
+        .catch(() => undefined);
       assert.deepEqual(await committed(), { failures: 0, errors: 0, ...cost });
       assert.equal(node.checks[0]?.costs.errors, 1);
     }
@@ -128,49 +132,95 @@ for (const [name, serve] of SERVERS) {
   });
 
   test(`${name}: nested middleware counts each unit once`, async (t) => {
+    const notFound = { outcome: { failures: [404] } };
     const cases: [Options[], string[]][] = [
       [
         [{}, LOGIN],
-        ["check", "reserve", "commit"],
+        ["", "owed,failures,owed-slots,,paid,/"],
       ],
-      [
-        [LOGIN, {}],
-        ["reserve", "commit"],
-      ],
-      [
-        [{ outcome: { failures: [404] } }, LOGIN],
-        ["reserve", "commit"],
-      ],
+      [[LOGIN, {}], [""]],
+      [[notFound, LOGIN], [""]],
       [
         [{ outcome: {} }, LOGIN],
-        ["reserve", "commit", "reserve", "commit"],
+        ["", "owed,failures,paid,/"],
+      ],
+      [
+        [notFound, { outcome: { failures: [401], errorUnit: "e" } }],
+        ["", "owed,e,paid,/"],
+      ],
+      [
+        [{ cost: () => 2 }, LOGIN],
+        ["", ""],
       ],
     ];
-    for (const [layers, expected] of cases) {
-      const { node, url, committed, ops } = await setUp(t, answering(401), ...layers);
+    for (const [layers, notes] of cases) {
+      const { node, url } = await setUp(t, answering(401), ...layers);
       await fetch(url);
-      assert.deepEqual([await committed(), ops()], [{ failures: 1 }, expected]);
-      assert.equal(
-        node.checks.filter((it) => it.op !== "commit" && it.costs.requests !== 0).length,
-        1,
+      const seen = (op: string) => node.checks.filter((it) => it.op === op);
+      const holds = seen("forward").filter((it) => it.mode === 2);
+      await until(() => seen("commit").length === holds.length);
+      assert.deepEqual(
+        seen("forward").map((it) => it.notes.join()),
+        notes,
+      );
+      const failuresOf = (checks: SeenCheck[]) =>
+        checks.filter((it) => it.costs.failures === 1).length;
+      assert.equal(failuresOf(seen("commit")), failuresOf(holds));
+    }
+  });
+
+  test(`${name}: reports the listed statuses, gRPC's status and the bytes`, async (t) => {
+    const body: Handler = (it) => it.write("é", () => it.end(Buffer.from("abc")));
+    const cases: [Handler, object, (string | number)[][]][] = [
+      [answering(401), { statuses: [401] }, [[401, 0, ""]]],
+      [answering(200), { statuses: [401] }, []],
+      [answering(401), { token: "" }, []],
+      [crash, {}, [[500, 0, ""]]],
+      [
+        (it) => it.writeHead(200, { "grpc-status": 16 }).end(),
+        { statuses: [401] },
+        [[200, 0, "16"]],
+      ],
+      [body, { statuses: [401], needs_bytes: true }, [[200, 5, ""]]],
+      [(it) => it.once("close", () => it.writeHead(401).end()).destroy(), {}, [[401, 0, ""]]],
+    ];
+    for (const [handler, wanted, expected] of cases) {
+      const { node, client, url } = await setUp(t, handler, {});
+      node.answerWith(() => ({ token: "t", ...wanted }));
+      await fetch(url)
+        .then((it) => it.text())
+        .catch(() => undefined);
+      const reports = () => node.checks.filter((it) => it.op === "report" && it.token === "t");
+      await until(() => reports().length >= expected.length);
+      // A further report would reach the node before this call.
+      await client.peek("-");
+      assert.deepEqual(
+        reports().map((it) => [it.http_status, it.body_bytes, it.grpc_status]),
+        expected,
       );
     }
   });
 
-  test(`${name}: a denied reading releases the other`, async (t) => {
-    const { node, url, ops } = await setUp(t, crash, LOGIN);
-    node.answerWith((it) => ({
-      ...(it.endpoint.includes("%") ? { allowed: false } : allow(it)),
-      details: [it.endpoint],
-    }));
-    assert.equal((await fetch(`${url}a%2Fb`)).status, 429);
-    await until(() => ops().includes("release"));
+  test(`${name}: a header of the application replaces its whole family`, async (t) => {
+    const lines = ["x-ratelimit-limit", "ratelimit-limit", "ratelimit-policy"];
+    for (const [own, kept] of [
+      ["X-RateLimit-Used", ["ratelimit-limit", "ratelimit-policy"]],
+      ["RateLimit-Reset", ["ratelimit-policy", "x-ratelimit-limit"]],
+    ] as const) {
+      const { node, url } = await setUp(t, (it) => it.writeHead(200, { [own]: "own" }).end(), {});
+      node.answerWith(() => ({ lines: lines.flatMap((it) => [it, "node's"]) }));
+      const headers = [...(await fetch(url)).headers].filter(([, value]) => value === "node's");
+      assert.deepEqual(
+        headers.map(([header]) => header),
+        kept,
+      );
+    }
   });
 
-  test(`${name}: the application's refusal replaces only a 429`, async (t) => {
+  test(`${name}: the application's refusal replaces only a limit's denial`, async (t) => {
     const onDenied = () => ({ status: 418, headers: { "retry-after": "9" }, body: { calm: true } });
     const { node, url } = await setUp(t, crash, { onDenied });
-    node.answerWith(deny);
+    node.answerWith(() => ({ allowed: false, http_status: 503 }));
     const response = await fetch(url);
     assert.deepEqual([response.status, await response.json()], [418, { calm: true }]);
     assert.equal(response.headers.get("retry-after"), "9");

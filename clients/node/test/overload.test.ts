@@ -3,15 +3,13 @@
 import assert from "node:assert/strict";
 import dns from "node:dns/promises";
 import fs from "node:fs";
-import { IncomingMessage, ServerResponse } from "node:http";
 import { syncBuiltinESMExports } from "node:module";
-import { Socket } from "node:net";
 import { test, type TestContext } from "node:test";
 import { Client } from "../src/index.js";
 import { Liveness, PROBE_MS } from "../src/liveness.js";
 import { fallbacks, Gate } from "../src/middleware.js";
-import type { Reply } from "../src/outcome.js";
-import { allow, deny, ScriptedNode } from "./scripted-node.js";
+import { deny, ScriptedNode } from "./scripted-node.js";
+import { newRequest, pass } from "./servers.js";
 import { blockEventLoop, PATIENT_MS, until } from "./waiting.js";
 
 const OVERLOADED = 7;
@@ -19,21 +17,15 @@ const OVERLOADED = 7;
 async function setUp(t: TestContext) {
   const node = await ScriptedNode.start(t, "unix");
   const options = { outcome: { failures: [401] }, warn: () => undefined };
-  const gate = new Gate(new Client({ address: node.address }), options, false);
-  const socket = new Socket();
-  const reply = { raw: new ServerResponse(new IncomingMessage(socket)), getHeaders: () => ({}) };
-  const guess = async (target = "/login") => {
-    const request = { method: "POST", headers: {}, ip: "192.0.2.1", socket };
-    return (await gate.rule(request, reply, target)).refusal?.status ?? "passed";
-  };
-  return { node, guess };
+  const gate = new Gate(new Client({ address: node.address }), options);
+  return { node, guess: (path?: string) => pass(gate, path) };
 }
 
 test("no guess passes a full client", async (t) => {
   const { node, guess } = await setUp(t);
   node.answerWith(deny);
   const statuses = await Promise.all(Array.from({ length: 3000 }, () => guess()));
-  assert.ok(!statuses.includes("passed"));
+  assert.ok(!statuses.includes(200));
 });
 
 test("a reserve outlasts the default time-out", async (t) => {
@@ -44,33 +36,43 @@ test("a reserve outlasts the default time-out", async (t) => {
 
 test("two unanswered reserves at a living node give 503", async (t) => {
   const { node, guess } = await setUp(t);
-  node.handleFrame = (it) => (it.checks[0]?.op === "reserve" ? it.reject(OVERLOADED) : it.reply());
+  node.handleFrame = (it) => (it.checks[0]?.mode === 2 ? it.reject(OVERLOADED) : it.reply());
   assert.equal(await guess(), 503);
-  assert.equal(node.checks.filter((it) => it.op === "reserve").length, 2);
+  assert.equal(node.checks.filter((it) => it.mode === 2).length, 2);
 });
 
-test("unanswered peeks shed no reading", async (t) => {
-  const { node, guess } = await setUp(t);
-  for (const limited of ["POST /a/b", "POST /a%2Fb"]) {
-    node.answerWith((it) => {
-      if (it.op === "peek") return { status: 8 };
-      return it.endpoint === limited ? { allowed: false } : allow(it);
-    });
-    assert.equal(await guess("/a%2Fb"), 429);
-  }
+test("a flood repeats its unanswered requests as peeks", async (t) => {
+  const node = await ScriptedNode.start(t, "unix");
+  const client = new Client({ address: node.address });
+  await until(async () => (await client.peek("first")).silence === null);
+  node.handleFrame = (it) => (it.checks[0]?.mode === 0 ? undefined : it.reply(deny));
+  const gate = new Gate(client, {});
+  const statuses = await Promise.all(Array.from({ length: 20 }, () => pass(gate)));
+  assert.deepEqual(new Set(statuses), new Set([429]));
+  assert.equal(node.checks.filter((it) => it.mode === 3).length, 20);
+});
+
+test("a grant that comes after its time-out is released", async (t) => {
+  const node = await ScriptedNode.start(t, "unix");
+  const client = new Client({ address: node.address, timeoutMs: 200 });
+  await until(async () => (await client.peek("first")).silence === null);
+  node.handleFrame = (it) => (it.checks[0]?.mode === 2 ? undefined : it.reply());
+  await pass(new Gate(client, { outcome: {}, warn: () => undefined }));
+  node.frames.find((it) => it.checks[0]?.mode === 2)?.reply();
+  await until(() => node.checks.some((it) => it.op === "release"));
 });
 
 test("only the first requests wait for a hung node", async (t) => {
   const { node, guess } = await setUp(t);
   node.handleFrame = () => undefined;
   const statuses = await Promise.all(Array.from({ length: 1500 }, () => guess()));
-  assert.deepEqual(new Set(statuses), new Set(["passed"]));
+  assert.deepEqual(new Set(statuses), new Set([200]));
   const startMs = performance.now();
-  for (let count = 0; count < 10; count++) assert.equal(await guess(), "passed");
+  for (let count = 0; count < 10; count++) assert.equal(await guess(), 200);
   assert.ok(performance.now() - startMs < 5000);
   // The probes have caused no backoff, which would hide the node's return.
   await guess("/last");
-  await until(() => node.checks.some((it) => it.endpoint === "POST /last"));
+  await until(() => node.checks.some((it) => it.target === "/last"));
 });
 
 test("only unanswered probes make an outage, however long they take", () => {
@@ -121,12 +123,10 @@ test("no check passes a burst in a blocked event loop", async (t) => {
 test("checks of one turn share a frame, and requests without a node are counted", async (t) => {
   const node = await ScriptedNode.start(t, "unix");
   const client = new Client({ address: node.address, timeoutMs: PATIENT_MS });
-  const gate = new Gate(client, { warn: () => undefined }, false);
-  const request = () => ({ method: "GET", headers: {}, ip: "192.0.2.1", socket: new Socket() });
-  const status = async (path: string) =>
-    (await gate.rule(request(), {} as Reply, path)).refusal?.status ?? 200;
+  const gate = new Gate(client, { warn: () => undefined });
+  const status = (path: string) => pass(gate, path);
   const paths = Array.from({ length: 20 }, (_, at) => (at % 3 ? "/open" : "/spent"));
-  node.answerWith((it) => ({ allowed: it.endpoint !== "GET /spent" }));
+  node.answerWith((it) => ({ allowed: it.target !== "/spent" }));
   const before = fallbacks();
   const wanted = paths.map((it) => (it === "/open" ? 200 : 429));
   assert.deepEqual(await Promise.all(paths.map(status)), wanted);
@@ -137,12 +137,11 @@ test("checks of one turn share a frame, and requests without a node are counted"
 
 test("a request counts once, and each copy of it counts again", async (t) => {
   const node = await ScriptedNode.start(t, "unix");
-  const gate = new Gate(new Client({ address: node.address, timeoutMs: PATIENT_MS }), {}, false);
-  const socket = new Socket();
-  const request = { method: "GET", headers: {}, rawHeaders: [], ip: "192.0.2.1", socket };
+  const gate = new Gate(new Client({ address: node.address, timeoutMs: PATIENT_MS }), {});
+  const request = newRequest();
   const counts = [];
   for (const it of [request, request, { ...request }, Object.create(request) as typeof request]) {
-    await gate.rule(it, {} as Reply, "/");
+    await pass(gate, "/", it);
     counts.push(node.checks.length);
   }
   assert.deepEqual(counts, [1, 1, 2, 3]);
@@ -152,7 +151,10 @@ test("a commit passes a full client, and outlasts three attempts", async (t) => 
   const node = await ScriptedNode.start(t, "unix");
   const client = new Client({ address: node.address, timeoutMs: 10_000 });
   t.after(() => client.close());
-  const reserve = () => client.reserveStrictly("a", {});
+  const reserve = async () => {
+    const { answer, id } = await client.reserve("a");
+    return client.reservationOf(answer, { id: id ?? "", ttlMs: 60_000, amounts: [] });
+  };
   const [first, second] = [await reserve(), await reserve()];
   const answer = node.handleFrame;
   let refusals = 7;

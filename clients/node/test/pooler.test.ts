@@ -7,10 +7,12 @@ import { test, type TestContext } from "node:test";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { Failover, type Outcome } from "../src/failover.js";
 import { CheckError, Client } from "../src/index.js";
+import { Gate } from "../src/middleware.js";
 import { Pooler } from "../src/pooler.js";
 import { encodeCheck } from "../src/request.js";
 import { CALLS_MAX, Sender } from "../src/sender.js";
 import { allow, ScriptedNode } from "./scripted-node.js";
+import { pass } from "./servers.js";
 import { until } from "./waiting.js";
 
 const keys = (count: number) => Array.from({ length: count }, (_, index) => `k${index}`);
@@ -143,8 +145,9 @@ test("each call of a shared frame counts towards the bounds", async () => {
 
 test("close ends the calls that wait for their frame", async (t) => {
   const node = await ScriptedNode.start(t, "unix");
-  const client = new Client({ address: node.address, timeoutMs: 30_000 });
-  const calls = keys(3).map((key) => client.checkPooled({ key }));
+  const client = new Client({ address: node.address, timeoutMs: 30_000, onSilence: "deny" });
+  const gate = new Gate(client, { warn: (it) => assert.match(it, /unreachable/) });
+  const calls = keys(3).map(() => pass(gate));
   client.close();
-  for (const { silence } of await Promise.all(calls)) assert.equal(silence, "unreachable");
+  assert.deepEqual(await Promise.all(calls), [503, 503, 503]);
 });

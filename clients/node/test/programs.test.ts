@@ -9,16 +9,18 @@ import { join } from "node:path";
 import { test, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
-import { allow, ScriptedNode } from "./scripted-node.js";
+import { allow, ScriptedNode, type SeenCheck } from "./scripted-node.js";
 import { PACKAGE, readRepository } from "./fixtures.js";
 import { until } from "./waiting.js";
+
+const keyOf = (it: SeenCheck) => it.key || new Map(it.headers).get(it.key_header);
 
 /** A node that admits 100 checks for each key. */
 async function startNode(t: TestContext): Promise<ScriptedNode> {
   const node = await ScriptedNode.start(t, "unix");
   node.answerWith((seen) => {
     if (["reserve", "commit", "release", "renew"].includes(seen.op)) return allow(seen);
-    const remaining = 100 - node.checks.filter((check) => check.key === seen.key).length;
+    const remaining = 100 - node.checks.filter((check) => keyOf(check) === keyOf(seen)).length;
     return { allowed: remaining >= 0, limit: 100, remaining: Math.max(remaining, 0) };
   });
   return node;

@@ -11,7 +11,17 @@ import { PACKAGE } from "./fixtures.js";
 export type Transport = "udp" | "unix" | "tcp";
 
 export interface SeenCheck {
-  op: "check" | "peek" | "debit" | "refund" | "reserve" | "commit" | "release" | "renew";
+  op:
+    | "check"
+    | "peek"
+    | "debit"
+    | "refund"
+    | "reserve"
+    | "commit"
+    | "release"
+    | "renew"
+    | "forward"
+    | "report";
   key: string;
   endpoint: string;
   attributes: Record<string, string>;
@@ -20,6 +30,21 @@ export interface SeenCheck {
   wants_headers: boolean;
   ttl_ms: number;
   minimums: number[];
+  /** These are the fields of a forwarded request. */
+  mode: number;
+  list_id: number;
+  method: string;
+  target: string;
+  address: string;
+  host: string;
+  key_header: string;
+  notes: [string, string][];
+  headers: [string, string][];
+  /** These are the fields of a report. */
+  http_status: number;
+  body_bytes: number;
+  token: string;
+  grpc_status: string;
 }
 
 export interface SeenFrame {
@@ -40,6 +65,7 @@ type Report =
 /** Grants a reserve its minimums, accepts a settlement, and names a limit after its key. */
 export function allow({ op, key, ttl_ms, minimums }: SeenCheck): ScriptedAnswer {
   if (["commit", "release", "renew"].includes(op)) return { settled: { ttl_ms } };
+  if (op === "forward") return {};
   return { name: key.slice(0, 100), granted: op === "reserve" ? minimums : null };
 }
 

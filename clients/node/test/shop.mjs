@@ -2,11 +2,13 @@
 //
 // Usage: shop.mjs PACKAGE, where PACKAGE names a release of express or fastify.
 // SHOP_MODE=login counts by outcome, and SHOP_MODE=own refuses in its own words.
+// SHOP_MODE=policy is the application of tests/node/clients/policy.
 
 import { readFile } from "node:fs/promises";
 import { createRequire } from "node:module";
 import { join } from "node:path";
 import { Readable } from "node:stream";
+import { text } from "node:stream/consumers";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Client } from "rlnode";
 import * as forExpress from "rlnode/express";
@@ -63,6 +65,44 @@ async function* chunks(url) {
   yield "last\n";
 }
 
+/**
+ * Returns the status, the headers and the body that a request's headers ask for.
+ * @param {import("node:http").IncomingMessage} request
+ */
+async function asAsked(request) {
+  await text(request);
+  const { "answer-status": status = 200, "answer-bytes": size } = request.headers;
+  /** @type {Record<string, string[]>} */
+  const headers = {};
+  for (const line of request.headersDistinct["answer-header"] ?? []) {
+    const [header = "", value = ""] = line.split(/: ?/);
+    headers[header] = [...(headers[header] ?? []), value];
+  }
+  return { status: Number(status), headers, body: size ? "x".repeat(Number(size)) : "application" };
+}
+
+/** @param {typeof import("express")} express */
+function servePolicyByExpress(express) {
+  const app = express().use(forExpress.rateLimit({ client: options.client }));
+  app.use(async (request, response) => {
+    const { status, headers, body } = await asAsked(request);
+    response.status(status).set(headers).send(body);
+  });
+  app.listen(port, "127.0.0.1");
+}
+
+/** @param {typeof import("fastify").fastify} fastify */
+async function servePolicyByFastify(fastify) {
+  const app = fastify();
+  app.addContentTypeParser("*", (_request, _body, done) => done(null));
+  await app.register(forFastify.rateLimit, { client: options.client });
+  app.all("/*", async ({ raw }, reply) => {
+    const { status, headers, body } = await asAsked(raw);
+    return reply.code(status).headers(headers).send(body);
+  });
+  await app.listen({ host: "127.0.0.1", port });
+}
+
 /** @param {typeof import("express")} express */
 function serveExpress(express) {
   const app = express().set("trust proxy", "loopback");
@@ -110,5 +150,7 @@ async function serveFastify(fastify) {
 
 /** @type {unknown} */
 const framework = createRequire(import.meta.url)(name);
-if (name.startsWith("express")) serveExpress(/** @type {typeof import("express")} */ (framework));
-else await serveFastify(/** @type {typeof import("fastify").fastify} */ (framework));
+const byExpress = mode === "policy" ? servePolicyByExpress : serveExpress;
+const byFastify = mode === "policy" ? servePolicyByFastify : serveFastify;
+if (name.startsWith("express")) byExpress(/** @type {typeof import("express")} */ (framework));
+else await byFastify(/** @type {typeof import("fastify").fastify} */ (framework));

@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { once } from "node:events";
-import type { Server } from "node:http";
+import { type IncomingMessage, request, type Server } from "node:http";
 import { createRequire } from "node:module";
 import { type AddressInfo, connect } from "node:net";
 import { text } from "node:stream/consumers";
@@ -40,6 +40,7 @@ const withWs =
   (options, ws) => {
     const sockets = new WebSocketServer({ ...ws, noServer: true });
     const app = express().use(forExpress.rateLimit(options));
+    app.post("/echo", express.text({ limit: "1mb" }), (it, response) => response.send(it.body));
     app.get("/chat", (request, _, next) => {
       if (!(request as { upgrade?: boolean }).upgrade) next();
       else sockets.handleUpgrade(request, request.socket, Buffer.alloc(0), greet);
@@ -96,9 +97,9 @@ for (const [name, serve] of Object.entries({ ...ROUTED, "express-ws": withExpres
   test(`${name}: the limit of its path refuses a handshake`, async (t) => {
     const { node, open } = await setUp(t, serve, {});
     assert((await open()) instanceof WebSocket);
-    node.answerWith((it) =>
-      it.endpoint === "GET /chat" ? { allowed: false, details: ["a"] } : {},
-    );
+    node.answerWith(({ target, notes }) => ({
+      allowed: target !== "/chat" && notes.join() !== "path,/chat/",
+    }));
     assert.equal(await open(), name === "express-ws" ? "closed" : "429");
   });
 
@@ -130,7 +131,7 @@ for (const [name, serve] of Object.entries(ROUTED)) {
   test(`${name}: a caller may leave while its handshake is queued`, async (t) => {
     for (const leave of ["end", "resetAndDestroy"] as const) {
       const { node, port, committed } = await setUp(t, serve, LOGIN);
-      node.answerWith((it) => (it.op === "commit" ? allow(it) : { ...allow(it), delay_ns: 1e9 }));
+      node.answerWith((it) => (it.op === "commit" ? allow(it) : { delay_ns: 1e9 }));
       const socket = connect(port, "127.0.0.1").resume();
       socket.write(HANDSHAKE);
       await until(() => node.checks.length > 0);
@@ -156,4 +157,18 @@ test("express: a refused or pipelined handshake ends its connection", async (t) 
   };
   assert.equal(await send(`GET / HTTP/1.1\r\nHost: shop\r\n\r\n${HANDSHAKE}`), "");
   assert.match(await send(HANDSHAKE), /^HTTP\/1.1 429.*Connection: close/s);
+});
+
+// Such a request ran its route without its body.
+test("express: a request that offers an upgrade keeps its body, and counts once", async (t) => {
+  const { node, port } = await setUp(t, ROUTED["express 5"], {});
+  const offer = { Connection: "Upgrade", Upgrade: "h2c", "Content-Type": "text/plain" };
+  for (const body of ["short", "long".repeat(100_000)]) {
+    for (const headers of [offer, { ...offer, "Transfer-Encoding": "chunked" }]) {
+      const sent = request({ host: "127.0.0.1", port, method: "POST", path: "/echo", headers });
+      const [response] = (await once(sent.end(body), "response")) as [IncomingMessage];
+      assert.equal(await text(response), body);
+    }
+  }
+  assert.equal(node.checks.length, 4);
 });

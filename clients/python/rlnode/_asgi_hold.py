@@ -1,6 +1,6 @@
-"""Holds a request's reservations while an ASGI application responds."""
+"""Holds a request's reservation while an ASGI application responds."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from functools import partial
 from http import HTTPStatus
 
@@ -9,7 +9,7 @@ from ._outcome import COMMIT_WAIT_S, Hold, Outcome
 from ._reservation import AsyncReservation
 from ._tasks import Event, spawn
 
-_BODIES = (
+BODIES = (
     "http.response.body",
     "http.response.pathsend",
     "http.response.zerocopysend",
@@ -18,20 +18,20 @@ _BODIES = (
 
 
 class AsgiHold(Hold):
-    """A task renews the reservations until `end`, and then commits them."""
+    """A task renews the reservation until `end`, and then commits it."""
 
     def __init__(
         self,
         outcome: Outcome,
-        reservations: Sequence[AsyncReservation],
+        reservation: AsyncReservation | None,
         method: str,
         warn: Callable[..., None],
     ) -> None:
-        super().__init__(outcome, reservations, method, warn)
-        self._is_open = bool(reservations)
+        super().__init__(outcome, reservation, method, warn)
+        self._is_open = self.is_reserved
         self._ended, self._committed = Event(), Event()
-        if reservations:
-            spawn(partial(self._keep, reservations))
+        if reservation is not None:
+            spawn(partial(self._keep, reservation))
 
     @property
     def counts_hang_up(self) -> bool:
@@ -50,25 +50,24 @@ class AsgiHold(Hold):
         if is_close and not self._is_upgraded:
             # The server refuses the handshake with this status.
             self.handle_start(HTTPStatus.FORBIDDEN, [])
-        if message["type"] in _BODIES:
+        if message["type"] in BODIES:
             self.handle_body(len(message.get("body", b"")), is_last=not message.get("more_body"))
         if self.is_complete or is_close:
             await self.end()
 
-    async def end(self, wait_s: float = COMMIT_WAIT_S) -> None:
-        """Starts the commit, once, and waits that long for it."""
+    async def end(self) -> None:
+        """Starts the commit, once, and waits briefly for it."""
         if self._is_open:
             self._is_open = False
             self._handle_end()
             self._ended.set()
-            await self._committed.wait(wait_s)
+            await self._committed.wait(COMMIT_WAIT_S)
 
-    async def _keep(self, reservations: Sequence[AsyncReservation]) -> None:
+    async def _keep(self, reservation: AsyncReservation) -> None:
         try:
             while not await self._ended.wait(self.renew_after_s):
-                self._handle_renewals([await it.renew() for it in reservations])
-            for reservation in reservations:
-                self._handle_commit(await reservation.commit(self._cost))
+                self._handle_renewal(await reservation.renew())
+            self._handle_commit(await reservation.commit(self._cost))
         except Exception as error:
             self._handle_unsettled(error)
         finally:

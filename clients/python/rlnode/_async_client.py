@@ -11,8 +11,9 @@ from ._asyncio import AsyncioDriver
 from ._codec import encode_settlement
 from ._core import Core
 from ._credentials import Credentials, File
+from ._forwarding import Forward, StaleListError, Verdict
 from ._local import DEFAULT_POLICY, OnSilence
-from ._model import Answer, Check, CheckOptions, Cost, Error, Settled
+from ._model import Answer, BusyError, Check, CheckOptions, Cost, Error, Settled
 from ._reservation import AsyncReservation
 from ._round import Dialer
 from ._tasks import running_loop
@@ -89,7 +90,7 @@ class AsyncClient:
 
     async def send(self, check: Check) -> Answer:
         """Applies the operation of `check`."""
-        return await self._driver().call(check)
+        return await self._driver().call(check, self._core.call(check))
 
     async def batch(self, checks: Iterable[Check]) -> list[Answer | Error]:
         """Sends any number of checks, and returns an answer or an error for each, in order."""
@@ -151,9 +152,15 @@ class AsyncClient:
     async def __aexit__(self, *_: object) -> None:
         await self.aclose()
 
-    async def _reserve_strictly(self, check: Check, ttl_s: float | None) -> AsyncReservation:
-        reserved = await self._driver().run(self._core.reserve(check, None, ttl_s, is_strict=True))
-        return AsyncReservation(reserved, self._settle, self._commit_strictly)
+    async def _forward(self, request: Forward) -> Verdict:
+        driver, core = self._driver(), self._core
+        try:
+            try:
+                return await driver.call(request, core.forward(request))
+            except StaleListError:
+                return await driver.run(core.forward(request, has_all_headers=True))
+        except BusyError:
+            return Verdict(core.deny(request.to_check(), "overloaded"))
 
     async def _commit_strictly(self, record: bytes) -> Settled:
         started_ns = self._core.clock_ns()

@@ -19,8 +19,9 @@ from weakref import WeakSet
 from ._channel import Channel, find_shortage, silence_of
 from ._connector import CLAIMS_MAX, Claim, Connector, to_connectors
 from ._core import FRAMES_IN_FLIGHT_MAX, Core, refuse_if_busy
+from ._forwarding import Forward
 from ._link import Link, TcpLink
-from ._model import Answer, Check, Settled, Silence
+from ._model import Check, Settled, Silence
 from ._round import Dialer
 from ._routing import Exchange, Probes, Route, Steps
 from ._sender import NotAskedError
@@ -52,14 +53,15 @@ class AsyncioDriver:
         self._sharing = Sharing(core, loop, self.follow)
         self._settling = 0
 
-    async def call(self, check: Check) -> Answer:
-        """Like `run` for one check, which may share a frame with others."""
+    async def call(self, check: Check | Forward, alone: Steps[_T]) -> _T:
+        """Like `run` for the steps of one check, unless that shares a frame with others."""
         is_skipped = not self._places.try_take() and await self._await_place()
         try:
             is_crowded = self._places.taken > ALONE_MAX and not is_skipped
             if is_crowded and (record := self._sharing.to_record(check)):
-                return await self._sharing.call(check, record)
-            return await self.follow(self._core.call(check), is_skipped=is_skipped)
+                result: _T = await self._sharing.call(check, record)
+                return result
+            return await self.follow(alone, is_skipped=is_skipped)
         finally:
             self._places.give_back()
 
@@ -133,7 +135,7 @@ class AsyncioDriver:
         return task
 
     async def _settle_with_retries(self, record: bytes) -> Settled:
-        pauses_s = self._core.retry_pauses_s()
+        pauses_s = self._core.retry_pauses_s(record)
         while True:
             settled = await self._settle_once(record)
             if not settled.silence or (pause_s := next(pauses_s, None)) is None:

@@ -11,6 +11,7 @@ from ._address import parse_addresses
 from ._codec import encode_settlement
 from ._core import Core
 from ._credentials import Credentials, File
+from ._forwarding import Forward, StaleListError, Verdict
 from ._local import DEFAULT_POLICY, OnSilence
 from ._model import Answer, Check, CheckOptions, Cost, Error, Settled
 from ._pool import Pool
@@ -175,10 +176,12 @@ class Client:
     def __exit__(self, *_: object) -> None:
         self.close()
 
-    def _reserve_strictly(self, check: Check, ttl_s: float | None) -> Reservation:
+    def _forward(self, request: Forward) -> Verdict:
         pool = self._own_pool()
-        reserved = pool.run(pool.core.reserve(check, None, ttl_s, is_strict=True))
-        return Reservation(reserved, self._settle, self._commit_strictly)
+        try:
+            return pool.run(pool.core.forward(request))
+        except StaleListError:
+            return pool.run(pool.core.forward(request, has_all_headers=True))
 
     def _commit_strictly(self, record: bytes) -> Settled:
         pool = self._own_pool()

@@ -50,7 +50,6 @@ class Channel:
         self.is_leaving = False
         self._transport = address.transport
         self._partial = b""
-        self._poller: select.poll | None = None
         self.socket = socket.socket(family, kind)
         if address.transport == "udp":
             with suppress(OSError):
@@ -69,13 +68,13 @@ class Channel:
 
     def await_bytes(self, wait_s: float) -> bool:
         """Blocks the thread until `receive` has something to report, and returns whether it has."""
-        if self._poller is None:
-            # eventlet removes `poll`. Unlike the system's, its `select` takes any descriptor.
-            if not hasattr(select, "poll"):
-                return bool(select.select([self.socket], [], [], wait_s)[0])
-            self._poller = select.poll()
-            self._poller.register(self.socket, select.POLLIN)
-        return bool(self._poller.poll(wait_s * 1000))
+        # eventlet removes `poll`. Unlike the system's, its `select` takes any descriptor.
+        if not hasattr(select, "poll"):
+            return bool(select.select([self.socket], [], [], wait_s)[0])
+        # Each wait has its own poller, because gevent ties one to the thread that has made it.
+        poller = select.poll()
+        poller.register(self.socket, select.POLLIN)
+        return bool(poller.poll(wait_s * 1000))
 
     def receive(self) -> list[bytes]:
         """Reads once, and returns the frames that are complete.

@@ -43,7 +43,9 @@ TOKEN_BYTES_MAX = 256
 
 ERROR_TOO_SHORT = 6
 ERROR_OVERLOADED = 7
-STATUS_STARTING = 8
+STATUS_UNSUPPORTED, STATUS_STARTING, STATUS_OTHER_HEADERS = 1, 8, 12
+REPORT, FORWARD = 10, 11
+MODE_CHECK, MODE_RESERVE, _MODE_PEEK = 0, 2, 3
 
 _MAGIC, _VERSION = b"RL", 1
 _REQUEST, _REPLY, _ERROR, _NOTICE, _HELLO, _WELCOME, _GOAWAY = 1, 2, 3, 4, 5, 6, 7
@@ -51,12 +53,12 @@ _HELLO_ID = 1
 _NO_BOUND = 0xFFFF_FFFF
 _NOTICE_US_MAX = 1_000_000
 _RESERVE = 5
-_HAS_GRANT, _IS_SETTLED, _HIDES_QUOTA = 4, 8, 64
+HAS_GRANT, _IS_SETTLED, HIDES_QUOTA = 4, 8, 64
 _ALL_ONES = 2**64 - 1
 _TTL_MS_MAX = 2**32 - 1
-ATTRIBUTES_MAX, _COSTS_MAX, _NAME_BYTES_MAX = 16, 4, 64
+_ATTRIBUTES_MAX, _COSTS_MAX, _NAME_BYTES_MAX = 16, 4, 64
 
-_CHECK = struct.Struct("<HBBIBBHH")
+RECORD = struct.Struct("<HBBIBBHH")
 _ATTRIBUTE = struct.Struct("<BH")
 _COST = struct.Struct("<BQ")
 _ANSWER = struct.Struct("<H6B6QI4x")
@@ -64,7 +66,7 @@ _DETAIL = struct.Struct("<H3B3x5Q")
 _REJECTION = struct.Struct("<HBB")
 _LENGTH = struct.Struct("<H")
 _TERMS = struct.Struct("<BI")
-_GRANT = struct.Struct("<16sIB")
+GRANT = struct.Struct("<16sIB")
 _SETTLED = struct.Struct("<BI")
 
 # The literal types list their values in the order of the protocol's codes.
@@ -102,28 +104,40 @@ def encode_check(check: Check, max_wait_us: int = DEFAULT_WAIT) -> bytes:
     if op is None:
         raise InvalidCheckError(f"`{check.op}` is not an operation; use one of {', '.join(_OPS)}")
     is_default = isinstance(check.cost, int) and check.cost == 1
-    costs = [] if is_default else _encode_costs(check.cost)
+    costs = [] if is_default else encode_costs(check.cost)
     return _encode_record(op, check, costs, b"H" if check.headers else b"", max_wait_us)
 
 
 def as_peeks(records: Sequence[bytes]) -> list[bytes] | None:
     """Turns checks into peeks. Returns `None` if a record has another operation."""
-    if any(record[2] not in (_OPS["check"], _OPS["peek"]) for record in records):
+    if any(record[2] not in (_OPS["check"], _OPS["peek"], FORWARD) for record in records):
         return None
-    return [record[:2] + bytes([_OPS["peek"]]) + record[3:] for record in records]
+    return list(map(_as_peek, records))
+
+
+def _as_peek(record: bytes) -> bytes:
+    if record[2] != FORWARD:
+        return record[:2] + bytes([_OPS["peek"]]) + record[3:]
+    *_, attribute_count, cost_count, key_len, endpoint_len = RECORD.unpack_from(record)
+    at = RECORD.size + key_len + endpoint_len
+    for _ in range(attribute_count):
+        at += _ATTRIBUTE.size + sum(_ATTRIBUTE.unpack_from(record, at))
+    for _ in range(cost_count):
+        at += _COST.size + record[at]
+    return record[:at] + bytes([_MODE_PEEK]) + record[at + 1 :]
 
 
 def encode_reserve(
     check: Check, min_cost: Cost | None, ttl_s: float | None, max_wait_us: int = DEFAULT_WAIT
 ) -> bytes:
     """Returns the record that reserves the cost of `check`, or raises `InvalidCheckError`."""
-    costs = _encode_costs(check.cost)
+    costs = encode_costs(check.cost)
     minimums = by_unit(check.cost)
     for unit, amount in by_unit({} if min_cost is None else min_cost).items():
         if unit not in minimums:
             raise InvalidCheckError(f"the unit `{unit}` has a minimum but no cost; give both")
         minimums[unit] = _valid_amount(amount)
-    tail = _TERMS.pack(ord("H") if check.headers else 0, _to_ttl_ms(ttl_s))
+    tail = _TERMS.pack(ord("H") if check.headers else 0, to_ttl_ms(ttl_s))
     tail += struct.pack(f"<{len(minimums)}Q", *minimums.values())
     return _encode_record(_RESERVE, check, costs, tail, max_wait_us)
 
@@ -136,16 +150,16 @@ def encode_settlement(
         raise InvalidCheckError(
             f"`{reservation_id}` is not a reservation's id; give its 32 hexadecimal digits"
         )
-    costs = [] if cost is None else _encode_costs(cost)
-    tail = _TERMS.pack(0, _to_ttl_ms(ttl_s))
+    costs = [] if cost is None else encode_costs(cost)
+    tail = _TERMS.pack(0, to_ttl_ms(ttl_s))
     check = Check(bytes.fromhex(reservation_id))
     return _encode_record(_SETTLE_OPS[op], check, costs, tail, DEFAULT_WAIT)
 
 
 def committed_units(record: bytes) -> list[str]:
     """Returns the units that the record of a settlement names, in their order."""
-    *_, count, key_len, _ = _CHECK.unpack_from(record)
-    units, at = [], _CHECK.size + key_len
+    *_, count, key_len, _ = RECORD.unpack_from(record)
+    units, at = [], RECORD.size + key_len
     for _ in range(count):
         start, at = at + _COST.size, at + _COST.size + record[at]
         units.append(record[start:at].decode(errors="replace") or "requests")
@@ -164,13 +178,13 @@ def _encode_record(
     key, endpoint = to_bytes(check.key), to_bytes(check.endpoint)
     if not key:
         raise InvalidCheckError("the key is empty; send at least one byte")
-    attributes = _encode_attributes(check.attributes) if check.attributes else []
+    attributes = encode_attributes(check.attributes) if check.attributes else []
     body = b"".join([key, endpoint, *attributes, *costs, tail])
-    size = _CHECK.size + len(body)
+    size = RECORD.size + len(body)
     if size > RECORDS_BYTES_MAX:
         raise _too_large(size)
     flags = 1 if check.details else 0
-    head = _CHECK.pack(
+    head = RECORD.pack(
         size, op, flags, max_wait_us, len(attributes), len(costs), len(key), len(endpoint)
     )
     return head + body
@@ -186,9 +200,9 @@ def to_bytes(value: str | bytes) -> bytes:
         raise InvalidCheckError(f"`{value!r}` is neither valid text nor bytes") from None
 
 
-def _encode_attributes(attributes: Attributes) -> list[bytes]:
-    if len(attributes) > ATTRIBUTES_MAX:
-        raise InvalidCheckError(f"the check has more than {ATTRIBUTES_MAX} attributes")
+def encode_attributes(attributes: Attributes) -> list[bytes]:
+    if len(attributes) > _ATTRIBUTES_MAX:
+        raise InvalidCheckError(f"the check has more than {_ATTRIBUTES_MAX} attributes")
     encoded = []
     for label, content in attributes.items():
         name, value = to_bytes(label), to_bytes(content)
@@ -200,7 +214,7 @@ def _encode_attributes(attributes: Attributes) -> list[bytes]:
     return encoded
 
 
-def _encode_costs(cost: Cost) -> list[bytes]:
+def encode_costs(cost: Cost) -> list[bytes]:
     costs = cost if isinstance(cost, Mapping) else {"": cost}
     if len(costs) > _COSTS_MAX:
         raise InvalidCheckError(f"the check has costs in more than {_COSTS_MAX} units")
@@ -221,7 +235,7 @@ def _valid_amount(amount: int) -> int:
     return amount
 
 
-def _to_ttl_ms(ttl_s: float | None) -> int:
+def to_ttl_ms(ttl_s: float | None) -> int:
     if ttl_s is None:
         return 0
     if not isinstance(ttl_s, int | float) or not 0 <= ttl_s < math.inf:
@@ -338,30 +352,30 @@ def decode_reply(frame: bytes, decode: Decoder[_R]) -> list[_R | int] | Rejectio
 
 def decode_answer(frame: bytes, start: int) -> tuple[Answer | int, int]:
     """The `Decoder` for a check."""
-    answer, rest, end = _decode_decision(frame, start)
+    answer, rest, end = decode_decision(frame, start)
     if rest and isinstance(answer, Answer):
         answer.headers = _decode_headers(rest)
-        answer.hides_quota = bool(frame[start + 3] & _HIDES_QUOTA)
+        answer.hides_quota = bool(frame[start + 3] & HIDES_QUOTA)
     return answer, end
 
 
 def decode_reserved(cost: Cost, frame: bytes, start: int) -> tuple[Reserved | int, int]:
     """The `Decoder` for a reserve of `cost`."""
-    answer, rest, end = _decode_decision(frame, start)
+    answer, rest, end = decode_decision(frame, start)
     if isinstance(answer, int):
         return answer, end
     reserved = Reserved(answer, None, {}, None)
     if answer.allowed:
         units = by_unit(cost)
-        raw_id, ttl_ms, count = _GRANT.unpack_from(rest)
-        if not frame[start + 3] & _HAS_GRANT or count != len(units):
+        raw_id, ttl_ms, count = GRANT.unpack_from(rest)
+        if not frame[start + 3] & HAS_GRANT or count != len(units):
             raise MalformedError
-        amounts = struct.unpack_from(f"<{count}Q", rest, _GRANT.size)
+        amounts = struct.unpack_from(f"<{count}Q", rest, GRANT.size)
         granted = dict(zip(units, amounts, strict=True))
         reserved = Reserved(answer, raw_id.hex(), granted, ttl_ms / 1000)
-        rest = rest[_GRANT.size + 8 * count :]
+        rest = rest[GRANT.size + 8 * count :]
     answer.headers = _decode_headers(rest)
-    answer.hides_quota = bool(frame[start + 3] & _HIDES_QUOTA)
+    answer.hides_quota = bool(frame[start + 3] & HIDES_QUOTA)
     return reserved, end
 
 
@@ -369,7 +383,7 @@ def decode_settled(
     frame: bytes, start: int, units: Sequence[str] = ()
 ) -> tuple[Settled | int, int]:
     """The `Decoder` for a commit of `units`, a release or a renewal."""
-    answer, rest, end = _decode_decision(frame, start)
+    answer, rest, end = decode_decision(frame, start)
     if isinstance(answer, int):
         return answer, end
     if not frame[start + 3] & _IS_SETTLED:
@@ -381,7 +395,13 @@ def decode_settled(
     return settled, end
 
 
-def _decode_decision(frame: bytes, start: int) -> tuple[Answer | int, bytes, int]:
+def decode_reported(frame: bytes, start: int) -> tuple[Settled | int, int]:
+    """The `Decoder` for a report."""
+    answer, _, end = decode_decision(frame, start)
+    return answer if isinstance(answer, int) else Settled(True), end
+
+
+def decode_decision(frame: bytes, start: int) -> tuple[Answer | int, bytes, int]:
     """Returns the record at `start` up to its details, its remaining bytes, and its end."""
     (
         size, status, flags, reason, freshness, name_len, detail_count,

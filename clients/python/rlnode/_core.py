@@ -8,6 +8,15 @@ from typing import TypeVar
 
 from . import _codec as codec
 from ._address import Address
+from ._forwarding import (
+    ALL_HEADERS,
+    ROOM_BYTES,
+    Forward,
+    StaleListError,
+    Verdict,
+    decode_verdict,
+    encode_forward,
+)
 from ._local import Fallback, OnSilence
 from ._model import (
     NS_PER_S,
@@ -55,7 +64,9 @@ _STATUSES = {
     9: "the operation is not allowed; a refund needs the right `refund`,"
     " and `rlnode status` says how to give it",
     10: "the fields of the reservation are missing or invalid",
+    11: "the fields of the forwarded request are invalid",
 }
+_OLD_NODE = "the node is older than 0.10.0 and cannot serve this middleware; upgrade the node first"
 
 _T = TypeVar("_T")
 
@@ -86,6 +97,7 @@ class Core:
         self._router = Router(addresses, half_ns // 1000 if is_fixed else None, clock_ns, rng)
         self._sender = Sender(self._router, self._timeout_ns, is_fixed=is_fixed)
         self._fallback = Fallback(on_silence)
+        self._header_list = ALL_HEADERS
         self.routes = self._router.routes
         self.liveness = self._sender.liveness
         self._is_fixed = is_fixed
@@ -126,9 +138,35 @@ class Core:
             raise result
         return result
 
-    def encode(self, check: Check) -> bytes:
-        """Returns the record for `call_together`, or raises `InvalidCheckError`."""
-        return codec.encode_check(check, self._max_wait_us)
+    def forward(self, request: Forward, *, has_all_headers: bool = False) -> Steps[Verdict]:
+        """Returns the verdict on an HTTP request, or raises its error.
+
+        After a `StaleListError`, the caller sends the request once more with `has_all_headers`.
+        """
+        header_list = ALL_HEADERS if has_all_headers else self._header_list
+        record = encode_forward(request, header_list, self._max_wait_us)
+        frame = Frame([], [record], self._timeout_ns, decode_verdict, ROOM_BYTES)
+        if request.estimate is not None:
+            frame.undo = partial(self._release, decode_verdict)
+            frame.is_strict = True
+        result = self._to_verdict(request, (yield from self._sender.send(frame)), 0)
+        if isinstance(result, Error):
+            raise result
+        return result
+
+    def forward_together(
+        self, requests: list[Forward], records: list[bytes]
+    ) -> Steps[list[Verdict | Error]]:
+        """Like `call_together`, for HTTP requests that do not reserve."""
+        frame = Frame([], records, self._timeout_ns, decode_verdict, ROOM_BYTES * len(records))
+        outcome = yield from self._sender.send(frame, len(records))
+        return [self._to_verdict(it, outcome, at) for at, it in enumerate(requests)]
+
+    def encode(self, call: Check | Forward) -> bytes:
+        """Returns the record for a shared frame, or raises `InvalidCheckError`."""
+        if isinstance(call, Forward):
+            return encode_forward(call, self._header_list, self._max_wait_us)
+        return codec.encode_check(call, self._max_wait_us)
 
     def call_together(
         self, checks: list[Check], records: list[bytes]
@@ -147,15 +185,12 @@ class Core:
         is_padded = any(route.is_padded for route in self.routes)
         return not (self._is_fixed or is_padded or self.liveness.is_silent)
 
-    def reserve(
-        self, check: Check, min_cost: Cost | None, ttl_s: float | None, *, is_strict: bool = False
-    ) -> Steps[Reserved]:
+    def reserve(self, check: Check, min_cost: Cost | None, ttl_s: float | None) -> Steps[Reserved]:
         """Reserves the cost of `check`. It fails over and falls back like a check."""
         record = codec.encode_reserve(check, min_cost, ttl_s, self._max_wait_us)
         decode = partial(codec.decode_reserved, check.cost)
         frame = Frame([check], [record], self._timeout_ns, decode, codec.GRANT_BYTES_MAX)
         frame.undo = partial(self._release, decode)
-        frame.is_strict = is_strict
         outcome = yield from self._sender.send(frame)
         if isinstance(outcome, Overload):
             return Reserved(self.deny(check, outcome.silence), None, {}, None)
@@ -165,10 +200,17 @@ class Core:
         return Reserved(answer, None, codec.by_unit(check.cost) if answer else {}, None)
 
     def settle(self, record: bytes) -> Steps[Settled]:
-        """Makes one attempt. A silence marks the address down, so the next attempt fails over."""
-        decode = partial(codec.decode_settled, units=codec.committed_units(record))
+        """Makes one attempt at a settlement or a report.
+
+        A silence marks the address down, so the next attempt fails over.
+        """
+        decode: codec.Decoder[Settled] = codec.decode_reported
+        if not (is_report := record[2] == codec.REPORT):
+            decode = partial(codec.decode_settled, units=codec.committed_units(record))
         frame = Frame([], [record], self._timeout_ns, decode, codec.ANSWER_BYTES_MAX)
-        result = _sole_result((yield from self._sender.attempt(frame, may_wait=False)))
+        # A report has no second attempt, so it waits as long as a check.
+        may_wait = is_report and len(self.routes) == 1
+        result = _sole_result((yield from self._sender.attempt(frame, may_wait)))
         return result if isinstance(result, Settled) else Settled(False, silence=result)
 
     def should_repeat(self, commit: Settled, started_ns: int) -> Steps[bool]:
@@ -177,9 +219,10 @@ class Core:
             return False
         return not (yield from self._sender.is_down(commit.silence))
 
-    def retry_pauses_s(self) -> Iterator[float]:
-        """Yields the pause before each repeat of an unanswered settlement."""
-        return (pause_s * self._rng.uniform(1, 1.5) for pause_s in _RETRY_PAUSES_S)
+    def retry_pauses_s(self, record: bytes) -> Iterator[float]:
+        """Yields the pause before each repeat of a settlement. A report would count twice."""
+        pauses_s = () if record[2] == codec.REPORT else _RETRY_PAUSES_S
+        return (pause_s * self._rng.uniform(1, 1.5) for pause_s in pauses_s)
 
     def fall_back(self, check: Check, silence: Silence) -> Answer:
         """Answers a valid check by the policy."""
@@ -202,11 +245,31 @@ class Core:
         self.credential_fallbacks += 1
         return self.fall_back(check, "unreachable")
 
+    def _to_verdict(
+        self, request: Forward, outcome: Routed[Verdict] | Overload, at: int
+    ) -> Verdict | Error:
+        """The result of the record at that index of a frame."""
+        result = outcome[at] if isinstance(outcome, list) else outcome
+        if isinstance(result, Verdict):
+            if result.header_list is not None:
+                self._header_list = result.header_list
+            return result
+        if result == codec.STATUS_OTHER_HEADERS:
+            self._header_list = ALL_HEADERS
+            return StaleListError("the node asks for other headers, although it has all of them")
+        check = request.to_check()
+        if result == codec.STATUS_UNSUPPORTED:
+            return Verdict(self.fall_back(check, "unreachable"), detail=_OLD_NODE)
+        if isinstance(result, CredentialError):
+            return Verdict(self.fall_back_after(check, result), detail=str(result))
+        (answer,) = self._results([check], [result] if isinstance(result, int) else result)
+        return Verdict(answer) if isinstance(answer, Answer) else answer
+
     def _release(
-        self, decode: codec.Decoder[Reserved], route: Route, reply: bytes
+        self, decode: codec.Decoder[Reserved | Verdict], route: Route, reply: bytes
     ) -> Exchange | None:
         match read_reply(reply, decode, 1):
-            case [Reserved(id=str(granted))]:
+            case [Reserved(id=str(granted)) | Verdict(grant=Reserved(id=str(granted)))]:
                 release = codec.encode_settlement("release", granted)
                 is_tcp, frame_id = route.address.is_tcp, next(self._router.ids)
                 size_min = 0 if is_tcp else codec.padded_size([], codec.ANSWER_BYTES_MAX)

@@ -1,9 +1,11 @@
 """Remembers the application's answers to preflights (docs/connect/middleware.md#browsers)."""
 
+from dataclasses import replace
 from http import HTTPStatus
 from typing import NamedTuple
 
-from ._responses import Headers, Refusal
+from ._forwarding import Headers
+from ._responses import Refusal
 
 ANSWERS_MAX = 1024
 ANSWER_BYTES_MAX = 2048
@@ -57,7 +59,7 @@ class PreflightMemory:
         headers = [it for it in self._recall(call, now_s) if it[0] in names]
         if headers:
             headers += [("vary", "Origin"), ("access-control-expose-headers", _EXPOSED)]
-        return Refusal(refusal.status, refusal.headers + headers, refusal.body)
+        return replace(refusal, headers=refusal.headers + headers)
 
     def _recall(self, call: CrossOriginCall, now_s: float) -> Headers:
         until_s, headers = self._answers.get(call, (now_s, []))

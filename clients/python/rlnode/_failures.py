@@ -1,12 +1,14 @@
 """Counts failed requests while no node does (docs/connect/middleware.md#overload-and-outages)."""
 
+import re
 import threading
 import time
 from collections import OrderedDict
 from collections.abc import Callable
 from functools import partial
+from urllib.parse import unquote_to_bytes
 
-from ._codec import to_bytes
+from ._forwarding import Forward
 from ._keys import address_key
 from ._local import LOCAL_NAME
 from ._model import NS_PER_S, Answer, Detail, Reason
@@ -29,15 +31,16 @@ class LocalFailures:
         self._entries: OrderedDict[_Name, tuple[int, int]] = OrderedDict()
         self._lock = threading.Lock()
 
-    def admit(
-        self, answer: Answer, ip: str | None, endpoint: str | bytes
-    ) -> tuple[Answer, Callable[[], None] | None]:
+    def admit(self, answer: Answer, request: Forward) -> tuple[Answer, Callable[[], None] | None]:
         """Reviews the default policy's `answer`. The function counts the request as a failure."""
-        if not ip:
+        if not request.address:
             return answer, None
-        # A router may ignore the case and a trailing slash.
-        path = to_bytes(endpoint).lower().rstrip(b"/")
-        name = address_key(ip)[:_NAME_LENGTH_MAX], path[:_NAME_LENGTH_MAX]
+        # Routers answer HEAD with the handler of GET.
+        method = request.method.lower().replace("head", "get").encode(errors="replace")
+        endpoint = request.endpoint or method + b" " + unquote_to_bytes(request.paths[-1])
+        # A router may ignore the case, and repeated or trailing slashes.
+        path = re.sub(b"//+", b"/", endpoint.lower()).rstrip(b"/")
+        name = address_key(request.address)[:_NAME_LENGTH_MAX], path[:_NAME_LENGTH_MAX]
         count, ends_at_ns = self._entries.get(name, (0, 0))
         if count >= FAILURES_MAX and (wait_ns := ends_at_ns - self._clock_ns()) > 0:
             reason: Reason = "limit"

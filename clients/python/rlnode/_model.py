@@ -161,7 +161,7 @@ class InvalidCheckError(Error, ValueError):
 
 
 class UnfitRequestError(InvalidCheckError):
-    """An invalid check that a caller's HTTP request can cause, without a fault of the program."""
+    """A check or a forwarded request that does not fit in a frame."""
 
 
 class RejectedError(Error):

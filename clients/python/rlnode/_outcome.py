@@ -2,19 +2,17 @@
 
 import inspect
 import time
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import KW_ONLY, dataclass
 from http import HTTPStatus
 
 from ._codec import encode_reserve
+from ._forwarding import Headers
 from ._model import Check, Cost, Reserved, Settled
-from ._responses import Headers
 
 # The end of a response waits this long at most for its commit. Without the wait, the caller's next
 # request could overtake the commit, and find its unit or slot still reserved.
 COMMIT_WAIT_S = 0.02
-# How long a request waits for the commit that frees its earlier slots.
-HANDOVER_WAIT_S = 1
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,14 +27,14 @@ class Outcome:
 
     failures: Collection[int] | Callable[[int, Mapping[str, str]], bool] | None = None
     """The statuses that cost one `unit`, or a function of the status and the headers, whose names
-    are in lower case. A hang-up, an exception, status 500 and an expiry cost one too, but see
-    `error_unit`. With `None`, the middleware only holds slots."""
+    are in lower case. An exception is judged as status 500 without headers. A hang-up or an expiry
+    costs one too, unless the server has had an error. With `None`, only slots are held."""
     _: KW_ONLY
     unit: str = "failures"
     """The unit of the limits that count failures."""
     error_unit: str | None = None
-    """The unit that an exception or a 5xx status costs instead of `unit`, unless `failures` selects
-    the response. Give it a limit without a lockout, so that an outage blocks nobody."""
+    """The unit that an exception or a 5xx status costs, unless `failures` selects the response.
+    By default they cost nothing. Give it a limit without a lockout, so an outage blocks nobody."""
     ttl_s: float | None = None
     """How long a reservation outlives a crashed process. The default is the node's."""
 
@@ -71,20 +69,21 @@ class Hold:
     def __init__(
         self,
         outcome: Outcome,
-        reservations: Sequence[Reserved],
+        reservation: Reserved | None,
         method: str,
         warn: Callable[..., None],
     ) -> None:
         self.unit = unit_of(outcome)
         # Inner middleware with the same unit adds its own.
         self.outcomes = [outcome]
+        self.is_reserved = reservation is not None
         self.is_complete = False
         # It counts a response that `failures` selects, if no node does.
         self.count_locally: Callable[[], None] | None = None
         self._error_unit = outcome.error_unit
         self._method = method
         self._warn = warn
-        self._ttl_s = min((it.ttl_s for it in reservations if it.ttl_s), default=0)
+        self._ttl_s = (reservation.ttl_s or 0) if reservation is not None else 0
         self._expires_at_s = time.monotonic() + self._ttl_s
         self._bytes_left: int | None = None
         self._needs_body = True
@@ -92,6 +91,7 @@ class Hold:
         self._has_failed = False
         self._has_error = False
         self._has_hung_up = False
+        self._has_failed_write = False
         self._cost: Cost | None = None
 
     @property
@@ -109,18 +109,7 @@ class Hold:
         self._needs_body = self._method != "HEAD" and status // 100 not in (1, 3)
         self._is_upgraded = status == HTTPStatus.SWITCHING_PROTOCOLS
         self._has_hung_up &= not self._is_upgraded
-        # Django and Flask turn an exception into this status before any middleware can see it.
-        self._has_error |= status == HTTPStatus.INTERNAL_SERVER_ERROR
-        self._has_error |= bool(self._error_unit) and status in range(500, 600)
-        for rule in (it.failures for it in self.outcomes if it.failures is not None):
-            try:
-                self._has_failed |= bool(rule(status, named) if callable(rule) else status in rule)
-            except Exception as error:
-                self._has_failed = True
-                self._warn("`failures` raised %r, so the request counts as a failure", error)
-        if self._has_failed and self.count_locally:
-            self.count_locally()
-            self.count_locally = None
+        self._judge(status, named)
 
     def handle_body(self, size: int, *, is_last: bool = False) -> None:
         """A caller has the whole response at its stated length, even if empty chunks follow."""
@@ -133,15 +122,38 @@ class Hold:
         """A caller may leave once it has all that it needs."""
         self._has_hung_up |= self._needs_body
 
+    def handle_failed_write(self) -> None:
+        """The server reports a hang-up by an exception, which the application will pass on."""
+        self._has_failed_write = True
+        self.handle_hang_up()
+
     def handle_exception(self) -> None:
         """Frameworks raise one when a WebSocket closes in good order, so that is no error."""
-        self._has_error |= not self._is_upgraded
+        if not (self._is_upgraded or self._has_failed_write):
+            self._judge(HTTPStatus.INTERNAL_SERVER_ERROR, {})
+
+    def handle_cancellation(self) -> None:
+        """A time-out cancels a handler, but so does a hang-up, which must not be free."""
+        self._has_error |= bool(self._error_unit) and not self._is_upgraded
 
     def handle_abandoned(self) -> None:
         """A request that has never reached the application has guessed nothing."""
         self.count_locally = None
         if self.unit:
             self._cost = dict.fromkeys(estimate_of(self.outcomes[0]), 0)
+
+    def _judge(self, status: int, headers: Mapping[str, str]) -> None:
+        self._has_error |= status in range(500, 600)
+        for rule in (it.failures for it in self.outcomes if it.failures is not None):
+            try:
+                is_named = rule(status, headers) if callable(rule) else status in rule
+                self._has_failed |= bool(is_named)
+            except Exception as error:
+                self._has_failed = True
+                self._warn("`failures` raised %r, so the request counts as a failure", error)
+        if self._has_failed and self.count_locally:
+            self.count_locally()
+            self.count_locally = None
 
     def _handle_end(self) -> None:
         """Fixes the cost. Later events change nothing."""
@@ -150,15 +162,15 @@ class Hold:
             has_expired = time.monotonic() >= self._expires_at_s
             cost = dict.fromkeys(estimate_of(self.outcomes[0]), 0)
             # An error explains why a caller has left, but it does not excuse a wrong guess.
-            if self._has_error and not self._has_failed:
-                cost[self._error_unit or self.unit] = 1
-            elif self._has_failed or is_cut or has_expired:
+            if self._has_failed or (not self._has_error and (is_cut or has_expired)):
                 cost[self.unit] = 1
+            elif self._has_error and self._error_unit:
+                cost[self._error_unit] = 1
             self._cost = cost
 
-    def _handle_renewals(self, renewals: Sequence[Settled]) -> None:
-        if all(renewals):
-            self._ttl_s = min(it.ttl_s or self._ttl_s for it in renewals)
+    def _handle_renewal(self, renewal: Settled) -> None:
+        if renewal:
+            self._ttl_s = renewal.ttl_s or self._ttl_s
             self._expires_at_s = time.monotonic() + self._ttl_s
 
     def _handle_commit(self, settled: Settled) -> None:

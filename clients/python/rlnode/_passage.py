@@ -2,18 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import MutableMapping, Sequence
-from dataclasses import replace
+from collections.abc import MutableMapping
 from typing import Any, Generic, TypeVar
 
 from ._codec import by_unit
-from ._http import to_peeks
-from ._model import Answer, Check, Error
+from ._forwarding import Forward
 from ._outcome import Hold, Outcome, estimate_of, unit_of
 
 _PASSED = "rlnode.passed"
-# More than any limit admits.
-_EXCESS = 2**63 - 1
 
 _H = TypeVar("_H", bound=Hold)
 
@@ -24,80 +20,39 @@ class Passage(Generic[_H]):
     Args:
         state: The scope or the environ.
         client: The client that the application gave. All default clients ask the same node.
-        checks: One for each reading of the path.
-        is_routed: Whether their endpoints come from the path, which a mount shortens.
     """
 
-    def __init__(
-        self, state: MutableMapping[str, Any], client: object, checks: list[Check], is_routed: bool
-    ) -> None:
-        self.checks = checks
+    __slots__ = ("_client", "_passed", "_request", "_state", "hold")
+
+    def __init__(self, state: MutableMapping[str, Any], client: object, request: Forward) -> None:
         self.hold: _H | None = None
         self._state = state
         self._client = client
-        self._is_routed = is_routed
-        self._is_paid = False
+        self._request = request
         self._passed: tuple[Passage[_H], ...] = state.get(_PASSED, ())
-        self._outer: list[Passage[_H]] = (
-            [it for it in self._passed if it._client is client] if self._passed else []
-        )
-        self.is_nested = bool(self._outer)
-
-    def mount_peeks(self) -> list[Check]:
-        """The peeks that compare this path with the one that outer middleware has counted."""
-        counted = self._checks_above_mount()
-        if not counted:
-            return []
-        # An answer does not name the unit of a limit. Only those that count these units deny this.
-        usual = by_unit(1) | by_unit(self.checks[0].cost)
-        excess = {unit: _EXCESS if amount else 0 for unit, amount in usual.items()}
-        return to_peeks(counted + [replace(it, cost=excess) for it in self.checks])
-
-    def handle_mount_peeks(self, peeked: Sequence[Answer | Error], *, is_strict: bool) -> None:
-        """Adopts the outer path, unless that would skip a limit which only this one meets.
-
-        The usual costs are charged again only if such a limit counts them. A denied peek
-        without a node's answer does not shed this path. With `is_strict`, an allowed one does not.
-        """
-        counted = self._checks_above_mount()
-        answers = [it for it in peeked if isinstance(it, Answer) and not it.details_cut]
-        if len(answers) < len(peeked):
-            return
-        met = {detail.limit_name for it in answers[: len(counted)] for detail in it.details}
-        own = [detail for it in answers for detail in it.details if detail.limit_name not in met]
-        self._is_paid = all(it.allowed for it in own)
-        if not own and not any(it.silence and (is_strict or not it.allowed) for it in answers):
-            self.checks = counted
 
     def join(self, outcome: Outcome | None) -> bool:
-        """Leaves the request to outer middleware if that does all the work, and says so."""
-        if outcome is None:
-            return bool(self._equals())
-        for hold in self._outer_holds():
-            if unit_of(outcome) in (None, hold.unit):
-                hold.outcomes.append(outcome)
-                return True
+        """Leaves the request to outer middleware if that does all the work, and says so.
+
+        Otherwise the request gets the terms of `outcome`, and notes on what is counted already.
+        """
+        request = self._request
+        if outcome:
+            request.estimate, request.ttl_s = estimate_of(outcome), outcome.ttl_s
+        if not self._passed:
+            return False
+        same_client = (it for it in self._passed if it._client is self._client)
+        outer = [it for it in same_client if _is_same(it._request, request)]
+        for it in outer:
+            if request.endpoint or it._request.paths == request.paths:
+                if outcome is None:
+                    return True
+                if it.hold and unit_of(outcome) in (None, it.hold.unit):
+                    it.hold.outcomes.append(outcome)
+                    return True
+        if outer:
+            request.notes = _notes(request, outer)
         return False
-
-    def replaced_holds(self) -> list[_H]:
-        """The outer holds that only have slots. They must end, or the request would take two."""
-        return [it for it in self._outer_holds() if it.unit is None]
-
-    def to_readings(self, outcome: Outcome | None) -> list[Check]:
-        """The checks, with the costs that remain to be charged."""
-        if outcome is None and not self._is_paid:
-            return self.checks
-        unit = unit_of(outcome) if outcome else None
-        estimate = estimate_of(outcome) if outcome else {}
-        cost = by_unit(0 if self._is_paid or self._equals() else self.checks[0].cost) | estimate
-        readings = [replace(it, cost=cost) for it in self.checks]
-        # A limit on failures may name the full path, whose other costs are charged already.
-        above = self._checks_above_mount()
-        if unit and not any(
-            it.checks == above and it.hold and it.hold.unit == unit for it in self._outer
-        ):
-            readings += [replace(it, cost=by_unit(0) | estimate) for it in above]
-        return readings
 
     def handle_abandoned(self) -> None:
         """The caller has left a queue, so no middleware has let the application run."""
@@ -112,19 +67,30 @@ class Passage(Generic[_H]):
     def __exit__(self, *_: object) -> None:
         self._state[_PASSED] = self._passed
 
-    def _equals(self) -> list[Passage[_H]]:
-        return [it for it in self._outer if it.checks == self.checks]
 
-    def _outer_holds(self) -> list[_H]:
-        return [it.hold for it in self._equals() if it.hold]
-
-    def _checks_above_mount(self) -> list[Check]:
-        if self._outer and self._is_routed and not self._equals():
-            for outer in self._outer:
-                if outer._is_routed and _pathless(outer.checks[0]) == _pathless(self.checks[0]):
-                    return outer.checks
-        return []
+def _is_same(outer: Forward, inner: Forward) -> bool:
+    """Middleware in between may have put a verified user in place of the caller's claim."""
+    if outer.sent and inner.select(inner.source, outer.sent[0]) != outer.sent[1]:
+        return False
+    return _terms(outer) == _terms(inner)
 
 
-def _pathless(check: Check) -> Check:
-    return replace(check, endpoint="", attributes={**(check.attributes or {}), "path-ignores": ""})
+def _terms(request: Forward) -> tuple[object, ...]:
+    """What two instances must agree on to count once. A mount changes only the path."""
+    key = request.key or b",".join(request.key_lines), request.has_credential
+    cost = by_unit(1 if request.cost is None else request.cost)
+    place = request.address, request.host, request.query
+    return key, place, request.attributes or {}, cost, request.endpoint or request.method
+
+
+def _notes(request: Forward, outer: list[Passage[_H]]) -> list[tuple[bytes, bytes]]:
+    notes = []
+    if request.estimate is not None:
+        held = [it._request.estimate or {} for it in outer if it.hold and it.hold.is_reserved]
+        owed = [unit for unit in request.estimate if not any(unit in it for it in held)]
+        notes = [(b"owed", unit.encode()) for unit in owed]
+        if not held:
+            notes.append((b"owed-slots", b""))
+    # The paths with a final line break go last, because few records have room for all notes.
+    paid = dict.fromkeys(path for it in outer for path in it._request.paths)
+    return notes + [(b"paid", it) for it in sorted(paid, key=lambda it: it.endswith(b"%0A"))]

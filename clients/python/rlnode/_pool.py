@@ -63,7 +63,7 @@ class Pool:
             steps.close()
 
     def settle(self, record: bytes) -> Settled:
-        pauses_s = self.core.retry_pauses_s()
+        pauses_s = self.core.retry_pauses_s(record)
         while True:
             settled = self.run(self.core.settle(record))
             if not settled.silence or (pause_s := next(pauses_s, None)) is None:

@@ -2,15 +2,15 @@
 
 import json
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from http import HTTPStatus
 
+from ._forwarding import Headers, Verdict
 from ._local import LOCAL_NAME
-from ._model import NS_PER_S, Answer, Error, UnfitRequestError, divide_up
+from ._model import NS_PER_S, Error, UnfitRequestError, divide_up
 from ._routing import log
 
-Headers = list[tuple[str, str]]
 PlainResponse = tuple[int, Mapping[str, str], str | bytes]
 
 ABANDONED = 499
@@ -19,7 +19,7 @@ _QUOTA_EXCEEDED = "https://iana.org/assignments/http-problem-types#quota-exceede
 _JSON = json.JSONEncoder(separators=(",", ":"))
 _HEADER_NAME = re.compile(r"[\w!#$%&'*+.^`|~-]+", re.ASCII)
 _HEADER_VALUE = re.compile(r"[\t -~\x80-\xff]*")
-_SINGLE_HEADERS = frozenset(("x-ratelimit-limit", "x-ratelimit-remaining", "x-ratelimit-reset"))
+_FAMILY = re.compile(r"x-ratelimit-|ratelimit-(?=(?:limit|remaining|reset)$)")
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,30 +29,23 @@ class Refusal:
     status: int
     headers: Headers
     body: bytes
+    is_denial: bool = False
+    """Whether a limit or a rule has denied the request, so that `on_denied` may replace it."""
 
 
-def limit_headers(answer: Answer, own: Headers) -> Headers:
-    """The rate limit headers. Only a node's answer from a limit with a capacity has any.
+def limit_headers(lines: Sequence[tuple[str, str]], own: Headers) -> Sequence[tuple[str, str]]:
+    """The node's `lines` that may join a response's `own` headers.
 
-    If the response's `own` headers describe another limiter, only the lists have room for both.
+    If those describe another limiter, only `RateLimit` and `RateLimit-Policy` have room for both.
     """
-    if answer.silence or answer.limit is None or answer.hides_quota:
-        return []
-    headers: Headers = []
     for name, _ in own:
-        if name.lower() in _SINGLE_HEADERS:
-            break
-    else:
-        headers.append(("x-ratelimit-limit", f"{answer.limit}"))
-        headers.append(("x-ratelimit-remaining", f"{answer.remaining}"))
-        if answer.reset_at_ms is not None:
-            headers.append(("x-ratelimit-reset", f"{divide_up(answer.reset_at_ms, 1000)}"))
-    state, policy = answer.headers or ("", "")
-    if state:
-        headers.append(("ratelimit", state))
-    if policy:
-        headers.append(("ratelimit-policy", policy))
-    return headers
+        if "ratelimit-" in name.lower() and (family := _family(name.lower())):
+            lines = [it for it in lines if _family(it[0]) != family]
+    return lines
+
+
+def _family(name: str) -> str | None:
+    return match[0] if (match := _FAMILY.match(name)) else None
 
 
 def refuse_abandoned() -> Refusal:
@@ -63,14 +56,17 @@ def refuse_abandoned() -> Refusal:
 def refuse_error(error: Error) -> Refusal:
     """The response to a request whose check has no answer."""
     if isinstance(error, UnfitRequestError):
-        return _problem(HTTPStatus.BAD_REQUEST, str(error), [])
+        return _problem(HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE, str(error), [])
     log.error("%s", error)
     return _problem(HTTPStatus.INTERNAL_SERVER_ERROR, "the rate limiter rejected the check", [])
 
 
-def refuse_answer(answer: Answer, *, has_headers: bool) -> Refusal:
-    """The response to a denial. The body is that of the node's `GET /v1/auth`."""
-    headers = limit_headers(answer, []) if has_headers else []
+def refuse_verdict(verdict: Verdict, *, has_headers: bool) -> Refusal:
+    """The response to a request that may not pass. A denial has the body of `GET /v1/auth`."""
+    if verdict.status == HTTPStatus.BAD_REQUEST:
+        return _problem(verdict.status, verdict.detail, [])
+    answer = verdict.answer
+    headers = list(verdict.lines) if has_headers else []
     if answer.retry_after_ns is not None:
         headers.append(("retry-after", str(max(divide_up(answer.retry_after_ns, NS_PER_S), 1))))
     if answer.silence and answer.limit_name != LOCAL_NAME:
@@ -95,7 +91,9 @@ def refuse_answer(answer: Answer, *, has_headers: bool) -> Refusal:
     by = f" by `{answer.limit_name}`" if answer.limit_name else ""
     advice = "no wait helps" if retry_ms is None else f"it would pass in {retry_ms} ms"
     detail = f"denied{by} ({answer.reason or 'unknown'}); {advice}"
-    return _problem(HTTPStatus.TOO_MANY_REQUESTS, detail, headers, **fields)
+    # A local limit has no status, and a turn in a queue that never comes may have 200.
+    status = verdict.status if verdict.status > 400 else HTTPStatus.TOO_MANY_REQUESTS
+    return _problem(status, detail, headers, **fields)
 
 
 def from_plain(response: PlainResponse) -> Refusal:
@@ -123,12 +121,13 @@ def complete_refusal(own: Refusal, standard: Refusal) -> Refusal:
     return Refusal(own.status, own.headers + [it for it in offered if it[0] not in taken], own.body)
 
 
-def _problem(status: HTTPStatus, detail: str, headers: Headers, /, **fields: object) -> Refusal:
-    """A response with problem details (RFC 9457)."""
-    plain = {"type": "about:blank", "title": status.phrase, "status": status.value}
+def _problem(status: int, detail: str, headers: Headers, /, **fields: object) -> Refusal:
+    """A response with problem details (RFC 9457). Only a denial has further `fields`."""
+    title = fields.get("title") or HTTPStatus(status).phrase
+    plain = {"type": "about:blank", "title": title, "status": int(status)}
     body = _JSON.encode({**plain, "detail": detail, **fields}).encode()
     content = [("content-type", "application/problem+json"), ("content-length", str(len(body)))]
-    return Refusal(status, [*content, *headers, ("cache-control", "no-store")], body)
+    return Refusal(status, [*content, *headers, ("cache-control", "no-store")], body, bool(fields))
 
 
 def _to_ms(time_ns: int | None) -> int | None:

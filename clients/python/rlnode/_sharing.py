@@ -8,9 +8,11 @@ import time
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from functools import partial
+from typing import Any
 
 from ._core import Core
-from ._model import Answer, Check, Error
+from ._forwarding import Forward
+from ._model import Check, Error
 from ._routing import Steps
 
 # So many calls in progress each have their own frame, because sharing takes two turns of the loop.
@@ -22,12 +24,13 @@ RECORD_BYTES_MAX = 2048
 # A deferred check delays its whole frame, so each notice stops the sharing for this long.
 PAUSE_S = 10
 
-_Results = list[Answer | Error]
-
 
 @dataclass(slots=True)
 class _Frame:
-    calls: list[tuple[Check, bytes, asyncio.Future[Answer | Error]]] = field(default_factory=list)
+    """It has either checks, whose results are answers, or forwarded requests with verdicts."""
+
+    is_forwarded: bool
+    calls: list[tuple[Any, bytes, asyncio.Future[Any]]] = field(default_factory=list)
     task: asyncio.Task[None] | None = None
 
 
@@ -38,40 +41,43 @@ class Sharing:
         self,
         core: Core,
         loop: asyncio.AbstractEventLoop,
-        follow: Callable[[Steps[_Results]], Awaitable[_Results]],
+        follow: Callable[[Steps[Any]], Awaitable[Any]],
     ) -> None:
         self._core = core
         self._loop = loop
         self._follow = follow
-        self._open: _Frame | None = None
+        # The frames that calls may still join, by `is_forwarded`.
+        self._open: dict[bool, _Frame] = {}
         self._paused_until = 0.0
 
     def handle_notice(self) -> None:
         self._paused_until = time.monotonic() + PAUSE_S
 
-    def to_record(self, check: Check) -> bytes | None:
+    def to_record(self, check: Check | Forward) -> bytes | None:
         """Returns the record for `call`, or `None` if the check needs its own frame."""
         may_share = self._open or (
             self._core.may_share_frames and time.monotonic() >= self._paused_until
         )
         # A peek can stand in for a lost frame only if that has no other operation.
-        if not may_share or check.op != "check":
+        is_check = check.estimate is None if isinstance(check, Forward) else check.op == "check"
+        if not (may_share and is_check):
             return None
         record = self._core.encode(check)
         return record if len(record) <= RECORD_BYTES_MAX else None
 
-    async def call(self, check: Check, record: bytes) -> Answer:
-        """Like `Core.call`."""
-        frame = self._open
+    async def call(self, check: Check | Forward, record: bytes) -> Any:
+        """Like `Core.call` or `Core.forward`."""
+        is_forwarded = isinstance(check, Forward)
+        frame = self._open.get(is_forwarded)
         if frame is None or len(frame.calls) == CHECKS_MAX:
-            frame = self._open = _Frame()
+            frame = self._open[is_forwarded] = _Frame(is_forwarded)
             # The loop's own factory might be eager, and then send the frame before anyone joins.
             frame.task = asyncio.Task(self._send(frame), loop=self._loop)
             frame.task.add_done_callback(partial(self._end, frame))
         reply = self._loop.create_future()
         frame.calls.append((check, record, reply))
         try:
-            result: Answer | Error = await reply
+            result = await reply
         except asyncio.CancelledError:
             if frame.task and all(it.done() for _, _, it in frame.calls):
                 self._seal(frame)
@@ -87,7 +93,8 @@ class Sharing:
         if not (calls := [it for it in frame.calls if not it[2].done()]):
             return
         checks, records, replies = zip(*calls, strict=True)
-        results = await self._follow(self._core.call_together(list(checks), list(records)))
+        together = self._core.forward_together if frame.is_forwarded else self._core.call_together
+        results = await self._follow(together(list(checks), list(records)))
         for reply, result in zip(replies, results, strict=True):
             if not reply.done():
                 reply.set_result(result)
@@ -104,5 +111,5 @@ class Sharing:
                 reply.cancel()
 
     def _seal(self, frame: _Frame) -> None:
-        if self._open is frame:
-            self._open = None
+        if self._open.get(frame.is_forwarded) is frame:
+            del self._open[frame.is_forwarded]

@@ -16,6 +16,10 @@ class Event:
     def __init__(self) -> None:
         self._event = (asyncio if running_loop() else sys.modules["trio"]).Event()
 
+    @property
+    def is_set(self) -> bool:
+        return bool(self._event.is_set())
+
     def set(self) -> None:
         self._event.set()
 
@@ -29,7 +33,7 @@ class Event:
         else:
             with sys.modules["trio"].move_on_after(time_s):
                 await self._event.wait()
-        return bool(self._event.is_set())
+        return self.is_set
 
 
 def spawn(work: Callable[[], Coroutine[None, None, None]]) -> Callable[[], object]:

@@ -7,7 +7,8 @@ from typing import TypeVar
 import trio
 
 from ._core import Core, refuse_if_busy
-from ._model import Answer, Check, Settled
+from ._forwarding import Forward
+from ._model import Check, Settled
 from ._pool import IDLE_MAX, Pool
 from ._round import Dialer
 from ._routing import Route, Steps
@@ -23,8 +24,8 @@ class TrioDriver:
         # The application's own blocking work must not delay a check.
         self._threads = trio.CapacityLimiter(IDLE_MAX)
 
-    async def call(self, check: Check) -> Answer:
-        return await self.run(self._pool.core.call(check))
+    async def call(self, _: Check | Forward, alone: Steps[_T]) -> _T:
+        return await self.run(alone)
 
     async def run(self, steps: Steps[_T]) -> _T:
         refuse_if_busy(self._threads.borrowed_tokens + self._threads.statistics().tasks_waiting)

@@ -8,19 +8,20 @@ from functools import cached_property, partial
 from http import HTTPStatus
 from typing import Any, TypeVar
 
-from ._asgi_hold import AsgiHold
+from ._asgi_hold import BODIES, AsgiHold
 from ._asgi_inbox import Inbox
 from ._async_client import AsyncClient
 from ._failures import LocalFailures
-from ._http import HttpRequest, Responder, choose, to_peeks
-from ._keys import behind_unix_peer, header_key
-from ._model import Answer, Attributes, BusyError, Check, Cost, CredentialError, Error
-from ._outcome import HANDOVER_WAIT_S, Outcome, unit_of
+from ._forwarding import HeaderList, Headers, Verdict
+from ._http import HttpRequest, Responder
+from ._keys import behind_local_proxy, is_loopback, without_port
+from ._model import Answer, Attributes, Cost, Error
+from ._outcome import Outcome, unit_of
 from ._passage import Passage
-from ._paths import readings, without_prefix
+from ._paths import routed_paths, without_prefix
+from ._report import Report
 from ._reservation import AsyncReservation
 from ._responses import (
-    Headers,
     PlainResponse,
     Refusal,
     complete_refusal,
@@ -46,7 +47,7 @@ _LAYERS_MAX = 32
 
 
 class RateLimitMiddleware:
-    """Sends one check for each HTTP request and WebSocket handshake.
+    """Forwards each HTTP request and WebSocket handshake to the node, which decides on it.
 
     The application finds the `Answer` in `scope["state"]["rlnode"]`. Each function receives the
     request's scope, and may be async.
@@ -55,16 +56,17 @@ class RateLimitMiddleware:
         app: The application to limit.
         client: The default is `AsyncClient()`.
         key_header: The name of a header that has the key. `Authorization` loses its scheme.
-        key: Returns the key. Without it and `key_header`, the key is the client's address.
-            A request without a key has the key `-`, and counts under its address.
+        key: Returns the key. Without it and `key_header`, the node's file selects the key,
+            which is the caller's address by default. If they find no key, the request has the
+            key `-`, and counts under its address.
         endpoint: Replaces the default endpoint, the method and path.
-        attributes: Returns attributes in addition to `ip`.
+        attributes: Returns attributes in addition to those that the node reads.
         cost: Returns the cost. The default is one request.
         skip: Returns whether the request passes without a check.
         prefix: A prefix of the path that the application strips itself, if it is there. The default
             is FastAPI's `root_path` or Django's `FORCE_SCRIPT_NAME`.
         outcome: Counts failures, and holds slots until the response ends.
-        on_denied: Also receives the answer, and returns the response in place of a 429: an
+        on_denied: Also receives the answer, and returns the response in place of a denial: an
             application such as Starlette's `Response`, or a tuple of status, headers and body.
         headers: Whether to send `RateLimit*` and `X-RateLimit-*`. A refusal keeps `Retry-After`.
     """
@@ -87,14 +89,13 @@ class RateLimitMiddleware:
     ) -> None:
         if not isinstance(outcome, Outcome | None):
             raise TypeError(f"`{outcome!r}` is not an `Outcome`; write `Outcome([401, 403])`")
-        if key_header:
-            if key:
-                raise ValueError("give `key` or `key_header`, not both")
-            key = partial(_header_key, key_header.lower().encode())
+        if key_header and key:
+            raise ValueError("give `key` or `key_header`, not both")
         self.app = app
         self.client = client or AsyncClient()
         functions = {"attributes": attributes, "key": key, "endpoint": endpoint, "cost": cost}
         self._functions = [(name, it) for name, it in functions.items() if it]
+        self._key_header = (key_header or "").lower().encode()
         self._skip = skip
         self._prefix = prefix
         self._given_client = client
@@ -108,41 +109,54 @@ class RateLimitMiddleware:
         if not is_request or (self._skip and await _resolve(self._skip(scope))):
             return await self.app(scope, receive, send)
         request = self._read(scope)
+        passage: Passage[AsgiHold] = Passage(scope, self._given_client, request)
         try:
-            given = {}
+            if self._key_header:
+                request.handle_key_header(self._key_header, _lines(scope, self._key_header))
             for name, function in self._functions:
                 value = function(scope)
-                given[name] = value if isinstance(value, (bytes, str)) else await _resolve(value)
-            checks = request.to_checks(given)
-            passage: Passage[AsgiHold] = Passage(
-                scope, self._given_client, checks, "endpoint" not in given
-            )
-            if self._outcome:
-                answer = await self._hold(self._outcome, passage, request)
-            else:
-                answer = await self._ask(passage, self.client.send)
+                is_text = isinstance(value, (bytes, str))
+                request.handle_option(name, value if is_text else await _resolve(value))
+            verdict = None if passage.join(self._outcome) else await self.client._forward(request)
         except Error as error:
             return await _refuse(scope, send, self._responder.refuse_error(request, error))
-        if answer is None:
+        if verdict is None:
             return await self.app(scope, receive, send)
-        scope.setdefault("state", {})["rlnode"] = answer
-        if refusal := self._responder.handle_answer(request, answer):
+        if self._outcome:
+            passage.hold = await self._hold(self._outcome, request, verdict)
+        answer = verdict.answer
+        if answer.limit_name or not request.notes:
+            scope.setdefault("state", {})["rlnode"] = answer
+        if refusal := self._responder.handle_verdict(request, verdict):
             return await _refuse(scope, send, await self._reword(scope, receive, answer, refusal))
-        send = partial(_send, self._responder, request, answer, passage.hold, send)
+        send = partial(_send, self._responder, request, verdict, passage.hold, send)
+        app = self.app
+        if passage.hold or answer.delay_ns:
+            app = partial(self._run_watched, passage, answer)
         with passage:
-            if passage.hold or answer.delay_ns:
-                return await self._run_watched(passage, answer, scope, receive, send)
-            return await self.app(scope, receive, send)
+            if not verdict.token:
+                return await app(scope, receive, send)
+            report = _AsgiReport(Report(verdict, request.method), self.client, send)
+            return await report.run(app, scope, receive)
 
     def _read(self, scope: Scope) -> HttpRequest:
         path = scope["path"].encode("utf-8", "surrogatepass")
         # A router serves the path with and without `root_path`.
         routed = without_prefix(path, root) if (root := scope.get("root_path")) else path
         prefix = self._prefix or (self._router.root_path if self._router else _django_prefix())
-        client = scope.get("client")
-        ip = str(client[0]) if client and client[0] else _lacking_address(scope)
-        paths = readings(path, routed, prefix)
-        return HttpRequest.read(scope.get("method", "GET"), paths, ip, scope, _lines)
+        hosts = _lines(scope, b"host")
+        request = HttpRequest(
+            scope.get("method", "GET"),
+            routed_paths(path, routed, prefix),
+            scope.get("query_string", b""),
+            _address(scope),
+            hosts[0] if hosts else b"",
+            scope,
+            _select,
+        )
+        if (origins := _lines(scope, b"origin")) and origins[0]:
+            request.handle_origin(origins[0], _lines)
+        return request
 
     @cached_property
     def _router(self) -> Any:
@@ -179,9 +193,14 @@ class RateLimitMiddleware:
                 inbox.close()
                 receive = partial(hold.receive_on_websocket, receive) if hold else receive
             await self.app(scope, receive, send)
-        except BaseException:
-            if hold:
+            # If the caller is still there, the application has broken off its response.
+            if is_http and hold and not (hold.is_complete or inbox.hung_up.is_set):
                 hold.handle_exception()
+        except BaseException as error:
+            if hold and isinstance(error, Exception):
+                hold.handle_exception()
+            elif hold:
+                hold.handle_cancellation()
             raise
         finally:
             inbox.close()
@@ -191,7 +210,7 @@ class RateLimitMiddleware:
     async def _reword(
         self, scope: Scope, receive: Receive, answer: Answer, refusal: Refusal
     ) -> Refusal:
-        if not self._on_denied or refusal.status != HTTPStatus.TOO_MANY_REQUESTS:
+        if not (self._on_denied and refusal.is_denial):
             return refusal
         try:
             result = self._on_denied(scope, answer)
@@ -202,68 +221,75 @@ class RateLimitMiddleware:
             return refusal
 
     async def _hold(
-        self, outcome: Outcome, passage: Passage[AsgiHold], request: HttpRequest
-    ) -> Answer | None:
-        """Like `_ask`, but reserves, and gives an admitted passage its hold."""
-        held: list[AsyncReservation] = []
+        self, outcome: Outcome, request: HttpRequest, verdict: Verdict
+    ) -> AsgiHold | None:
+        """Returns the hold of a request that may pass. Without a node, it may deny the request."""
+        client = self.client
+        count = reservation = None
+        if verdict.answer.silence and unit_of(outcome) and client._has_default_policy:
+            verdict.answer, count = self._failures.admit(verdict.answer, request)
+        if verdict.grant is not None:
+            reservation = AsyncReservation(verdict.grant, client._settle, client._commit_strictly)
+        if verdict.answer and verdict.answer.delay_ns is not None:
+            hold = AsgiHold(outcome, reservation, request.method, self._responder.warn)
+            hold.count_locally = count
+            return hold
+        if reservation is not None:
+            with suppress(Error):
+                await reservation.release()
+        return None
 
-        async def reserve(check: Check) -> Answer:
-            reservation = await self.client._reserve_strictly(check, outcome.ttl_s)
-            if reservation.id:
-                held.append(reservation)
-            return reservation.answer
 
+class _AsgiReport:
+    """Runs an application, and sends the reports about its response."""
+
+    def __init__(self, report: Report, client: AsyncClient, send: Send) -> None:
+        self._report = report
+        self._client = client
+        self._send_message = send
+        self._stated_bytes = 0
+
+    async def run(self, app: App, scope: Scope, receive: Receive) -> None:
         try:
-            answer, count = await self._ask(passage, reserve), None
-            if answer and answer.silence and unit_of(outcome) and self.client._has_default_policy:
-                answer, count = self._failures.admit(answer, request.ip, passage.checks[0].endpoint)
-            if answer and answer.delay_ns is not None:
-                passage.hold = AsgiHold(outcome, held, request.method, self._responder.warn)
-                passage.hold.count_locally = count
-            return answer
+            await app(scope, receive, self._pass_on)
+        except Exception:
+            if not self._report.status:
+                await self._send(self._report.poll_exception())
+            raise
         finally:
-            # One reading may be reserved although another keeps the request from the application.
-            for reservation in () if passage.hold else held:
-                with suppress(Error):
-                    await reservation.release()
+            await self._send(self._report.poll_body())
 
-    async def _ask(
-        self, passage: Passage[AsgiHold], spend: Callable[[Check], Awaitable[Answer]]
-    ) -> Answer | None:
-        """Returns `None` if outer middleware has done all that this one would."""
-        checks = passage.checks
-        try:
-            if passage.is_nested and await self._join_outer(passage):
-                return None
-            checks = passage.to_readings(self._outcome)
-            if len(checks) > 1:
-                checks = choose(checks, await self.client.batch(to_peeks(checks)))
-            for check in checks:
-                answer = await spend(check)
-                if not answer.allowed or answer.silence:
-                    break
-        except BusyError:
-            return self.client._core.deny(checks[0], "overloaded")
-        except CredentialError as error:
-            self._responder.handle_credential_error(error)
-            return self.client.fall_back(checks[0], error)
-        return answer
+    async def _pass_on(self, message: Message) -> None:
+        kind, report = message["type"], self._report
+        if kind in _RESPONSE_STARTS:
+            message = {**message, "headers": list(message.get("headers", ()))}
+            headers = _decode(message["headers"])
+            length = next((it for name, it in headers if name.lower() == "content-length"), "")
+            self._stated_bytes = int(length) if length.isdecimal() else 0
+            await self._send(report.poll_head(message.get("status", 101), headers))
+        elif kind == "websocket.close" and not report.status:
+            # The server refuses the handshake with this status.
+            await self._send(report.poll_head(HTTPStatus.FORBIDDEN, []))
+        await self._send_message(message)
+        if kind in BODIES:
+            size = len(message.get("body", b""))
+            if not kind.endswith(".body"):
+                # The server sends a file, whose size only the head may state.
+                size = message.get("count") or self._stated_bytes
+            report.handle_body(size)
+            if not message.get("more_body"):
+                await self._send(report.poll_body())
 
-    async def _join_outer(self, passage: Passage[AsgiHold]) -> bool:
-        if peeks := passage.mount_peeks():
-            peeked = await self.client.batch(peeks)
-            passage.handle_mount_peeks(peeked, is_strict=self._outcome is not None)
-        if passage.join(self._outcome):
-            return True
-        for hold in passage.replaced_holds():
-            await hold.end(HANDOVER_WAIT_S)
-        return False
+    async def _send(self, record: bytes | None) -> None:
+        if record:
+            with suppress(Error):
+                await self._client._settle(record)
 
 
 async def _send(
     responder: Responder,
     request: HttpRequest,
-    answer: Answer,
+    verdict: Verdict,
     hold: AsgiHold | None,
     send: Send,
     message: Message,
@@ -273,11 +299,16 @@ async def _send(
         status, own = message.get("status", 101), _decode(raw)
         if hold:
             hold.handle_start(status, own)
-        raw += _encode(responder.handle_response(request, answer, status, own))
+        raw += _encode(responder.handle_response(request, verdict, status, own))
         message = {**message, "headers": raw}
-    if hold:
-        await hold.handle_message(message)
-    await send(message)
+    if not hold:
+        return await send(message)
+    await hold.handle_message(message)
+    try:
+        return await send(message)
+    except OSError:
+        hold.handle_failed_write()
+        raise
 
 
 async def _resolve(result: object) -> object:
@@ -289,14 +320,23 @@ def _django_prefix() -> str | None:
     return django.settings.FORCE_SCRIPT_NAME if django and django.settings.configured else None
 
 
-def _lacking_address(scope: Scope) -> str | None:
-    """A server has no address for a unix socket, nor for a connection that was reset at once."""
-    _, port = scope.get("server") or (None, None)
-    return behind_unix_peer(_lines(scope, b"x-forwarded-for")) if port is None else _LOST_ADDRESS
+def _address(scope: Scope) -> str:
+    host, port = scope.get("client") or (None, None)
+    peer = without_port(str(host)) if host else ""
+    if not peer:
+        # A server has no address for a unix socket, nor for a connection that was reset at once.
+        _, own_port = scope.get("server") or (None, None)
+        if own_port is not None:
+            return _LOST_ADDRESS
+    # A server that takes the address from a named proxy reports the port 0.
+    elif port == 0 or not is_loopback(peer):
+        return peer
+    forwarded_for = _lines(scope, b"x-forwarded-for")
+    return behind_local_proxy(peer, forwarded_for) if forwarded_for else peer
 
 
-def _header_key(name: bytes, scope: Scope) -> bytes:
-    return header_key(name, _lines(scope, name))
+def _select(scope: Scope, names: HeaderList) -> list[tuple[bytes, bytes]]:
+    return [(names[field], value) for field, value in scope["headers"] if names[field]]
 
 
 def _lines(scope: Scope, name: bytes) -> list[bytes]:
@@ -329,7 +369,7 @@ async def _refuse(scope: Scope, send: Send, refusal: Refusal) -> None:
     await send({"type": f"{kind}.body", "body": refusal.body})
 
 
-def _encode(headers: Headers) -> list[tuple[bytes, bytes]]:
+def _encode(headers: Iterable[tuple[str, str]]) -> list[tuple[bytes, bytes]]:
     return [(name.encode("latin-1"), value.encode("latin-1")) for name, value in headers]
 
 

@@ -6,29 +6,30 @@ import inspect
 import time
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from functools import cache, cached_property, partial
+from functools import cache, partial
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Any
 
 from ._blocking import Client
 from ._failures import LocalFailures
-from ._http import HttpRequest, Responder, choose, to_peeks
-from ._keys import behind_unix_peer, header_key
-from ._model import Answer, Attributes, Check, Cost, CredentialError, Error
-from ._outcome import HANDOVER_WAIT_S, Outcome, unit_of
+from ._forwarding import HeaderList, Headers, Verdict
+from ._http import HttpRequest, Responder
+from ._keys import behind_local_proxy, is_loopback, without_port
+from ._model import Answer, Attributes, Cost, Error
+from ._outcome import Outcome, unit_of
 from ._passage import Passage
-from ._paths import readings
+from ._paths import routed_paths
+from ._report import Report
 from ._reservation import Reservation
 from ._responses import (
     ABANDONED,
-    Headers,
     PlainResponse,
     Refusal,
     complete_refusal,
     from_plain,
     refuse_abandoned,
 )
-from ._wsgi_hold import WsgiHold, close_body, has_hung_up
+from ._wsgi_hold import WsgiHold, WsgiReport, close_body, has_hung_up
 
 if TYPE_CHECKING:
     from _typeshed.wsgi import StartResponse, WSGIApplication
@@ -39,11 +40,11 @@ Environ = dict[str, Any]
 
 _PHRASES = {it.value: it.phrase for it in HTTPStatus} | {ABANDONED: "Client Closed Request"}
 # How gevent, gunicorn, Werkzeug, eventlet and waitress name the peer of a unix socket.
-_UNIX_PEERS = frozenset((None, "", "<local>", "unix", "localhost"))
+_UNIX_PEERS = frozenset(("", "<local>", "unix", "localhost"))
 
 
 class RateLimitMiddleware:
-    """Sends one check for each request.
+    """Forwards each request to the node, which decides whether it may pass.
 
     The application finds the `Answer` in `environ["rlnode.answer"]`. The arguments are those of
     `rlnode.asgi.RateLimitMiddleware`, but the client blocks, each function receives the environ
@@ -68,10 +69,8 @@ class RateLimitMiddleware:
     ) -> None:
         if not isinstance(outcome, Outcome | None):
             raise TypeError(f"`{outcome!r}` is not an `Outcome`; write `Outcome([401, 403])`")
-        if key_header:
-            if key:
-                raise ValueError("give `key` or `key_header`, not both")
-            key = partial(_header_key, key_header.lower().encode())
+        if key_header and key:
+            raise ValueError("give `key` or `key_header`, not both")
         self.app = app
         self.client = client or Client()
         functions = {"attributes": attributes, "key": key, "endpoint": endpoint, "cost": cost}
@@ -79,6 +78,8 @@ class RateLimitMiddleware:
             if inspect.iscoroutinefunction(function):
                 raise TypeError(f"`{name}` is async, but WSGI has no event loop; use a plain `def`")
         self._functions = [(name, it) for name, it in functions.items() if it]
+        # WSGI does not tell an underscore from a hyphen.
+        self._key_header = (key_header or "").lower().replace("_", "-").encode()
         self._skip = skip
         self._prefix = prefix
         self._given_client = client
@@ -91,27 +92,30 @@ class RateLimitMiddleware:
         if self._skip and self._skip(environ):
             return self.app(environ, start_response)
         request = _read(environ, self._prefix)
+        passage: Passage[WsgiHold] = Passage(environ, self._given_client, request)
         try:
-            given = {}
+            if self._key_header:
+                request.handle_key_header(self._key_header, _lines(environ, self._key_header))
             for name, function in self._functions:
-                given[name] = function(environ)
-            checks = request.to_checks(given, ignores_slash=self._ignores_slash)
-            passage: Passage[WsgiHold] = Passage(
-                environ, self._given_client, checks, "endpoint" not in given
-            )
-            if self._outcome:
-                answer = self._hold(self._outcome, passage, request, environ)
-            else:
-                answer = self._ask(passage, self.client.send)
+                request.handle_option(name, function(environ))
+            verdict = None if passage.join(self._outcome) else self.client._forward(request)
         except Error as error:
             return _refuse(request, start_response, self._responder.refuse_error(request, error))
-        if answer is None:
+        if verdict is None:
             return self.app(environ, start_response)
-        environ["rlnode.answer"] = answer
-        if refusal := self._responder.handle_answer(request, answer):
+        if self._outcome:
+            passage.hold = self._hold(self._outcome, request, verdict, environ)
+        answer = verdict.answer
+        if answer.limit_name or not request.notes:
+            environ["rlnode.answer"] = answer
+        if refusal := self._responder.handle_verdict(request, verdict):
             return _refuse(request, start_response, self._reword(environ, answer, refusal))
-        start = partial(self._start, start_response, request, answer, passage.hold)
-        app = partial(self._run_queued, passage, request, answer) if answer.delay_ns else self.app
+        start = partial(self._start, start_response, request, verdict, passage.hold)
+        app: WSGIApplication = self.app
+        if answer.delay_ns:
+            app = partial(self._run_queued, passage, request, answer)
+        if verdict.token:
+            app = WsgiReport(app, Report(verdict, request.method), self.client._settle)
         with passage:
             return passage.hold.watch(app, start) if passage.hold else app(environ, start)
 
@@ -133,7 +137,7 @@ class RateLimitMiddleware:
         self,
         start: StartResponse,
         request: HttpRequest,
-        answer: Answer,
+        verdict: Verdict,
         hold: WsgiHold | None,
         line: str,
         headers: Headers,
@@ -141,8 +145,8 @@ class RateLimitMiddleware:
         /,
     ) -> Callable[[bytes], object]:
         status = int(line[:3])
-        added = self._responder.handle_response(request, answer, status, headers)
-        write = start(line, headers + added, exc_info)
+        added = self._responder.handle_response(request, verdict, status, headers)
+        write = start(line, [*headers, *added], exc_info)
         if hold is None:
             return write
         hold.handle_start(status, headers)
@@ -151,7 +155,7 @@ class RateLimitMiddleware:
         return partial(hold.write, write)
 
     def _reword(self, environ: Environ, answer: Answer, refusal: Refusal) -> Refusal:
-        if not self._on_denied or refusal.status != HTTPStatus.TOO_MANY_REQUESTS:
+        if not (self._on_denied and refusal.is_denial):
             return refusal
         try:
             return complete_refusal(_record(self._on_denied(environ, answer), environ), refusal)
@@ -159,85 +163,69 @@ class RateLimitMiddleware:
             self._responder.handle_own_refusal_error(error)
             return refusal
 
-    @cached_property
-    def _ignores_slash(self) -> bool:
-        """Whether Flask has a route with `strict_slashes=False`. It adds none once it serves."""
-        routes = getattr(getattr(self.app, "__self__", self.app), "url_map", None)
-        rules = routes.iter_rules() if routes and hasattr(routes, "iter_rules") else ()
-        return any(not rule.strict_slashes for rule in rules)
-
     def _hold(
-        self, outcome: Outcome, passage: Passage[WsgiHold], request: HttpRequest, environ: Environ
-    ) -> Answer | None:
-        """Like `_ask`, but reserves, and gives an admitted passage its hold."""
-        held: list[Reservation] = []
-
-        def reserve(check: Check) -> Answer:
-            reservation = self.client._reserve_strictly(check, outcome.ttl_s)
-            if reservation.id:
-                held.append(reservation)
-            return reservation.answer
-
-        try:
-            answer, count = self._ask(passage, reserve), None
-            if answer and answer.silence and unit_of(outcome) and self.client._has_default_policy:
-                answer, count = self._failures.admit(answer, request.ip, passage.checks[0].endpoint)
-            if answer and answer.delay_ns is not None:
-                passage.hold = WsgiHold(outcome, held, environ, self._responder.warn)
-                passage.hold.count_locally = count
-            return answer
-        finally:
-            # One reading may be reserved although another keeps the request from the application.
-            for reservation in () if passage.hold else held:
-                with suppress(Error):
-                    reservation.release()
-
-    def _ask(self, passage: Passage[WsgiHold], spend: Callable[[Check], Answer]) -> Answer | None:
-        """Returns `None` if outer middleware has done all that this one would."""
-        checks = passage.checks
-        try:
-            if passage.is_nested and self._join_outer(passage):
-                return None
-            checks = passage.to_readings(self._outcome)
-            if len(checks) > 1:
-                checks = choose(checks, self.client.batch(to_peeks(checks)))
-            for check in checks:
-                answer = spend(check)
-                if not answer.allowed or answer.silence:
-                    break
-        except CredentialError as error:
-            self._responder.handle_credential_error(error)
-            return self.client.fall_back(checks[0], error)
-        return answer
-
-    def _join_outer(self, passage: Passage[WsgiHold]) -> bool:
-        if peeks := passage.mount_peeks():
-            peeked = self.client.batch(peeks)
-            passage.handle_mount_peeks(peeked, is_strict=self._outcome is not None)
-        if passage.join(self._outcome):
-            return True
-        for hold in passage.replaced_holds():
-            hold.end(HANDOVER_WAIT_S)
-        return False
+        self, outcome: Outcome, request: HttpRequest, verdict: Verdict, environ: Environ
+    ) -> WsgiHold | None:
+        """Returns the hold of a request that may pass. Without a node, it may deny the request."""
+        client = self.client
+        count = reservation = None
+        if verdict.answer.silence and unit_of(outcome) and client._has_default_policy:
+            verdict.answer, count = self._failures.admit(verdict.answer, request)
+        if verdict.grant is not None:
+            reservation = Reservation(verdict.grant, client._settle, client._commit_strictly)
+        if verdict.answer and verdict.answer.delay_ns is not None:
+            hold = WsgiHold(outcome, reservation, environ, self._responder.warn)
+            hold.count_locally = count
+            return hold
+        if reservation is not None:
+            with suppress(Error):
+                reservation.release()
+        return None
 
 
 def _read(environ: Environ, prefix: str | None) -> HttpRequest:
-    # WSGI presents bytes as Latin-1 (PEP 3333).
-    path = environ.get("PATH_INFO", "").encode("latin-1")
-    if (ip := environ.get("REMOTE_ADDR")) in _UNIX_PEERS:
-        ip = behind_unix_peer(_lines(environ, b"x-forwarded-for")) or ip
-    paths = readings(path, path, prefix)
-    return HttpRequest.read(environ["REQUEST_METHOD"], paths, ip, environ, _lines)
+    path = _to_bytes(environ.get("PATH_INFO", ""))
+    request = HttpRequest(
+        environ["REQUEST_METHOD"],
+        routed_paths(path, path, prefix),
+        _to_bytes(environ.get("QUERY_STRING", "")),
+        _address(environ),
+        _to_bytes(environ.get("HTTP_HOST", "")),
+        environ,
+        _select,
+    )
+    if origin := environ.get("HTTP_ORIGIN"):
+        request.handle_origin(_to_bytes(origin), _lines)
+    return request
 
 
-def _header_key(name: bytes, environ: Environ) -> bytes:
-    return header_key(name, _lines(environ, name))
+def _address(environ: Environ) -> str:
+    reported = environ.get("REMOTE_ADDR") or ""
+    peer = "" if reported in _UNIX_PEERS else without_port(reported)
+    if "HTTP_X_FORWARDED_FOR" not in environ or (peer and not is_loopback(peer)):
+        return peer
+    # If `ProxyFix` has replaced the address, the application has named its proxies.
+    if peer and environ.get("werkzeug.proxy_fix.orig", environ).get("REMOTE_ADDR") != reported:
+        return peer
+    return behind_local_proxy(peer, _lines(environ, b"x-forwarded-for"))
+
+
+def _select(environ: Environ, names: HeaderList) -> list[tuple[bytes, bytes]]:
+    return [(names[it], _to_bytes(environ[it])) for it in environ if names[it] and environ[it]]
 
 
 def _lines(environ: Environ, name: bytes) -> list[bytes]:
     """The server has joined the lines of a repeated header, so the application sees one too."""
     value = environ.get(_variable(name))
-    return [value.encode("latin-1")] if value else []
+    return [_to_bytes(value)] if value else []
+
+
+def _to_bytes(value: str) -> bytes:
+    """WSGI presents bytes as Latin-1 (PEP 3333), but an outer layer may have set any value."""
+    try:
+        return value.encode("latin-1")
+    except (AttributeError, UnicodeEncodeError):
+        return str(value).encode(errors="replace")
 
 
 @cache

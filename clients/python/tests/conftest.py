@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from awaiting import Awaiting, Connect
 from certificates import Authority
-from frames import Record, decision
+from frames import Forward, Record, decision
 from scripted_node import PATIENCE_S, Script, ScriptedNode, allow, by_op
 
 from rlnode import AsyncClient, Client
@@ -42,8 +42,11 @@ def two_per_key() -> Script:
     usage: Counter[str] = Counter()
 
     def answer(record: Record) -> bytes:
-        usage[record.key] += record.op in ("check", "reserve")
-        if (remaining := 2 - usage[record.key]) < 0:
+        key = record.key
+        if isinstance(record, Forward):
+            key = key or dict(record.headers).get(record.key_header, record.address)
+        usage[key] += record.op in ("check", "reserve", "forward")
+        if (remaining := 2 - usage[key]) < 0:
             return decision(allowed=False, remaining=0, retry_ns=1_500_000_001)
         granted = record.minimums if record.op == "reserve" else None
         return decision(remaining=remaining, granted=granted)

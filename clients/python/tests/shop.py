@@ -3,6 +3,7 @@
 Usage: shop.py fastapi|django|flask uvicorn|trio|gunicorn|eventlet
 
 SHOP_MODE=login counts by outcome, and SHOP_MODE=own refuses in its own words.
+SHOP_MODE=policy is the application of tests/node/clients/policy.
 SHOP_KEY_HEADER names another header for the key.
 """
 
@@ -23,6 +24,7 @@ PORT, FILES = int(os.environ["PORT"]), os.environ["FILES"]
 MODE = os.environ.get("SHOP_MODE", "")
 MODES: dict[str, dict[str, Any]] = {
     "": {},
+    "policy": {},
     "login": {"outcome": Outcome([401, 403])},
     "own": {"headers": False, "on_denied": lambda *_: (418, {}, "slow down")},
 }
@@ -151,6 +153,34 @@ def flask_shop(_: bool) -> Any:
     return app
 
 
+def as_asked(header: Callable[[str], str]) -> tuple[int, list[tuple[str, str]], bytes]:
+    """Returns the status, the headers and the body that a request's headers ask for."""
+    lines = [it.partition(":") for it in header("answer-header").split(",") if it]
+    size = header("answer-bytes")
+    body = b"x" * int(size) if size else b"application"
+    headers = [(name, value.strip()) for name, _, value in lines]
+    return int(header("answer-status") or 200), headers, body
+
+
+async def policy_asgi(scope: asgi.Scope, receive: asgi.Receive, send: asgi.Send) -> None:
+    await receive()
+    status, headers, body = as_asked(
+        lambda name: b",".join(it[1] for it in scope["headers"] if it[0] == name.encode()).decode()
+    )
+    lines = [(name.encode(), value.encode()) for name, value in headers]
+    await send({"type": "http.response.start", "status": status, "headers": lines})
+    await send({"type": "http.response.body", "body": body})
+
+
+def policy_wsgi(environ: wsgi.Environ, start_response: Any) -> list[bytes]:
+    environ["wsgi.input"].read()
+    status, headers, body = as_asked(
+        lambda name: environ.get("HTTP_" + name.upper().replace("-", "_"), "")
+    )
+    start_response(f"{status} OK", headers)
+    return [body]
+
+
 def limit_asgi(app: asgi.App) -> asgi.App:
     from starlette.middleware.gzip import GZipMiddleware
 
@@ -199,6 +229,8 @@ def serve(server: str, app: Any) -> None:
         sys.argv[1:] = ["--no-control-socket", "--timeout", "10", "--bind", address, "unused"]
         if MODE == "login":
             sys.argv += ["--threads", "64"]
+        if MODE == "policy":
+            sys.argv += ["--threads", "2", "--header-map", "dangerous"]
         gunicorn = load("gunicorn.app.wsgiapp").WSGIApplication()
         gunicorn.callable = app
         gunicorn.run()
@@ -206,8 +238,12 @@ def serve(server: str, app: Any) -> None:
 
 def main(framework: str, server: str) -> None:
     is_asgi = server in ("uvicorn", "trio")
+    if MODE == "policy" and is_asgi:
+        return serve(server, asgi.RateLimitMiddleware(policy_asgi, AsyncClient(timeout_s=10)))
+    if MODE == "policy":
+        return serve(server, wsgi.RateLimitMiddleware(policy_wsgi, Client(timeout_s=10)))
     app = {"fastapi": fastapi_shop, "django": django_shop, "flask": flask_shop}[framework](is_asgi)
-    serve(server, limit_asgi(app) if is_asgi else limit_wsgi(app))
+    return serve(server, limit_asgi(app) if is_asgi else limit_wsgi(app))
 
 
 if __name__ == "__main__":

@@ -4,6 +4,8 @@ import asyncio
 import os
 import select
 import socket
+import subprocess
+import sys
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -11,7 +13,8 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from awaiting import Connect
 from frames import Request
-from scripted_node import IPS, PATIENCE_S, ScriptedNode, after, allow
+from scripted_node import IPS, PATIENCE_S, ScriptedNode, after, allow, deny
+from test_middleware import PACKAGE
 
 from rlnode import Answer, AsyncClient, BusyError, Check, Client, _core, _pool
 from rlnode._address import parse_addresses
@@ -162,6 +165,17 @@ def test_stalled_thread_reads_a_reply_after_its_deadline(node: ScriptedNode) -> 
         channel.socket.send(encode_request(7, [encode_check(Check("a"))]))
         select.select([channel.socket], [], [], PATIENCE_S)
         assert isinstance(_pool._receive(channel, 7, deadline=0), bytes)
+
+
+def test_a_connection_moves_to_a_thread_of_gevent(node: ScriptedNode) -> None:
+    """It kept the poller of its first thread, so checks passed unanswered or Python crashed."""
+    node.respond = deny
+    code = """import gevent.monkey; gevent.monkey.patch_all()
+import rlnode
+client = rlnode.Client(timeout_s=30)
+passes = lambda: any(client.check("ann") for _ in range(20))
+assert not any(passes() or gevent.get_hub().threadpool.apply(passes) for _ in range(20))"""
+    subprocess.run([sys.executable, "-B", "-c", code], cwd=PACKAGE, check=True, timeout=PATIENCE_S)
 
 
 @streams

@@ -10,10 +10,10 @@ from typing import Any
 
 import pytest
 
-from rlnode import Answer, Check, InvalidCheckError, Settled, normalise
+from rlnode import Answer, Check, InvalidCheckError, Settled, asgi, normalise
 from rlnode import _codec as codec
+from rlnode._forwarding import Forward, HeaderList, Verdict, decode_verdict, encode_forward
 from rlnode._model import Reserved
-from rlnode._paths import routed_endpoints
 
 ROOT = Path(__file__).parents[3]
 VECTORS = ROOT / "crates/core/wire/tests/frame/vectors"
@@ -243,6 +243,22 @@ def test_refuses_invalid_check(fields: Json) -> None:
         codec.encode_check(Check(**{"key": "k", **fields}))
 
 
+def test_forwards_a_request_as_the_vectors_show() -> None:
+    scope = {"headers": [(b"X-Api-Key", b"ann"), (b"Accept", b"*/*")]}
+    request = Forward("POST", [b"/login"], b"a=1", "192.0.2.1", b"shop", scope, asgi._select)
+    request.key_header, request.estimate, request.ttl_s = b"x-api-key", {"failures": 1}, 30
+    request.notes = [(b"paid", b"/api/login"), (b"owed", b"failures")]
+    record = encode_forward(request, HeaderList(9, [b"x-api-key"]), codec.DEFAULT_WAIT)
+    assert codec.encode_request(7, [record]) == load("middleware_request.hex")
+
+    verdict, _ = decode_verdict(load("middleware_reply.hex"), codec.HEADER.size)
+    assert isinstance(verdict, Verdict)
+    assert (verdict.token, verdict.statuses, verdict.needs_bytes) == (b"opaque", (401, 403), True)
+    assert (verdict.status, verdict.lines) == (200, [("x-ratelimit-limit", "10")])
+    assert verdict.header_list is not None
+    assert (verdict.header_list.id, verdict.header_list["HTTP_COOKIE"]) == (9, b"\6\0cookie")
+
+
 def test_largest_check_fills_a_frame() -> None:
     assert len(codec.encode_request(1, [codec.encode_check(Check("k" * 65_473))])) == 65_507
 
@@ -258,11 +274,3 @@ def test_padding_makes_room_for_the_reply_within_a_frame() -> None:
 def test_normalises_path(line: bytes) -> None:
     sent, normal = line.split(b"\t")
     assert normalise(sent) == normal
-
-
-def test_routed_path_is_in_normal_form() -> None:
-    for byte in range(256):
-        # The second path needs no rewriting unless that byte does.
-        paths = [b"//a%c41//b/" % byte, b"/a%c41/b/" % byte]
-        rewritten, plain = (it.encode() for it in routed_endpoints("POST", paths))
-        assert normalise(rewritten) == rewritten == plain

@@ -1,6 +1,8 @@
 """Callers that leave a queue, and WebSockets that close."""
 
 import socket
+import subprocess
+import sys
 from collections.abc import Iterable
 from contextlib import suppress
 from typing import Any
@@ -10,7 +12,7 @@ import pytest
 from frames import Request, decision
 from scripted_node import PATIENCE_S, Script, ScriptedNode, allow, by_op, wait_until
 from starlette.websockets import WebSocket, WebSocketDisconnect
-from test_middleware import Sent, asgi_scope
+from test_middleware import PACKAGE, Sent, asgi_scope
 from test_outcome import LOGIN, costs
 
 from rlnode import AsyncClient, Client, asgi, wsgi
@@ -22,9 +24,8 @@ on_both_loops = pytest.mark.parametrize("backend", ["asyncio", "trio"])
 def queueing(delay_s: float) -> Script:
     def respond(request: Request) -> list[bytes]:
         (record,) = request.records
-        granted = record.minimums if record.op == "reserve" else None
         delay_ns = 0 if record.endpoint == "outer" else round(delay_s * 1e9)
-        return [request.reply(decision(delay_ns=delay_ns, granted=granted))]
+        return [request.reply(decision(delay_ns=delay_ns))]
 
     return by_op(respond, commit=allow)
 
@@ -173,8 +174,8 @@ def test_refused_websocket_is_a_failure(node: ScriptedNode) -> None:
         ("websocket", None, 0),
         ("websocket", "200 OK", 0),
         ("websocket", "401 Unauthorized", 1),
-        ("websocket", ZeroDivisionError, 1),
-        ("", StopIteration, 1),
+        ("websocket", ZeroDivisionError, 0),
+        ("", StopIteration, 0),
         ("", "200 OK", 1),
     ],
 )
@@ -192,3 +193,16 @@ def test_wsgi_websocket_that_takes_the_connection_is_no_failure(
 
     serve_wsgi(node, app, [LOGIN], True, HTTP_UPGRADE=upgrade)
     assert costs(node, "commit") == [{"failures": failures}]
+
+
+@pytest.mark.parametrize("patch", ["gevent.monkey.patch_all", "eventlet.monkey_patch"])
+def test_green_threads_notice_a_hang_up(patch: str) -> None:
+    """Their replacements of `poll` hid it, so abandoned requests ran."""
+    code = f"""import {patch.rpartition(".")[0]}; {patch}()
+import socket
+from rlnode._wsgi_hold import has_hung_up
+server, caller = socket.socketpair()
+assert not has_hung_up({{"gunicorn.socket": server}})
+caller.close()
+assert has_hung_up({{"gunicorn.socket": server}})"""
+    subprocess.run([sys.executable, "-B", "-c", code], cwd=PACKAGE, check=True)

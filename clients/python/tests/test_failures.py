@@ -11,6 +11,7 @@ from test_middleware import Response, Sent, call_asgi, call_wsgi
 
 from rlnode import Answer, AsyncClient, Client, Outcome, asgi, wsgi
 from rlnode._failures import ENTRIES_MAX, FAILURES_MAX, WINDOW_NS, LocalFailures
+from rlnode.wsgi import _read
 
 LOGIN = {"outcome": Outcome([401])}
 Serve = Callable[..., Callable[[Sent], Response]]
@@ -72,7 +73,7 @@ def test_refuses_only_that_address_at_that_endpoint(serve: Serve) -> None:
     call = serve(LOGIN)
     for number in range(FAILURES_MAX):
         call(attempt(ip=f"2001:db8::{number}"))
-    refusal = call(attempt(200, "/LOGIN/", "2001:db8::9"))
+    refusal = call(attempt(200, "//L%4FGIN/", "2001:db8::9"))
     assert (refusal.status, json.loads(refusal.body)["violated-policies"]) == (429, ["local"])
     assert 1 <= int(refusal.headers["retry-after"]) <= 60
     assert not any("ratelimit" in name for name in refusal.headers)
@@ -109,8 +110,9 @@ class Table:
         self.now_ns = 0
         self._failures = LocalFailures(lambda: self.now_ns)
 
-    def guess(self, endpoint: str = "POST /login") -> Answer:
-        answer, count = self._failures.admit(Answer(True, silence="lost"), "192.0.2.7", endpoint)
+    def guess(self, path: str = "/login") -> Answer:
+        request = _read({"REQUEST_METHOD": "POST", "PATH_INFO": path, "REMOTE_ADDR": "::2"}, None)
+        answer, count = self._failures.admit(Answer(True, silence="lost"), request)
         if answer and count:
             count()
         return answer

@@ -8,7 +8,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -17,10 +17,11 @@ from wsgiref.util import setup_testing_defaults
 from wsgiref.validate import validator
 
 import pytest
-from frames import NO_CREDENTIAL, decision, status
-from scripted_node import PATIENCE_S, ScriptedNode, overloaded, replying
+from frames import NO_CREDENTIAL, OTHER_HEADERS, UNSUPPORTED, Forward, decision, status
+from scripted_node import PATIENCE_S, ScriptedNode, allow, in_turn, overloaded, replying
 
 from rlnode import Answer, AsyncClient, Client, LocalLimit, OnSilence, _core, asgi, wsgi
+from rlnode._forwarding import _FIELDS_MAX, HeaderList
 
 PACKAGE = Path(__file__).parents[1]
 QUOTA_EXCEEDED = "https://iana.org/assignments/http-problem-types#quota-exceeded"
@@ -33,6 +34,12 @@ class Sent:
     prefix: str = ""
     ip: str | None = "192.0.2.7"
     api_key: str | None = None
+    query: str = ""
+    headers: dict[str, str] = field(default_factory=dict)
+
+    @property
+    def lines(self) -> dict[str, str]:
+        return self.headers | ({} if self.api_key is None else {"x-api-key": self.api_key})
 
 
 @dataclass
@@ -43,15 +50,19 @@ class Response:
     answer: Answer | None
 
 
+def forwards(node: ScriptedNode) -> list[Forward]:
+    return [it for it in node.records if isinstance(it, Forward)]
+
+
 def asgi_scope(sent: Sent) -> asgi.Scope:
     return {
         "type": "http",
         "method": sent.method,
         "path": sent.prefix + unquote(sent.target),
         "root_path": sent.prefix,
-        "query_string": b"",
+        "query_string": sent.query.encode(),
         "client": (sent.ip, 1) if sent.ip else None,
-        "headers": [] if sent.api_key is None else [(b"x-api-key", sent.api_key.encode())],
+        "headers": [(name.encode(), value.encode()) for name, value in sent.lines.items()],
     }
 
 
@@ -81,12 +92,12 @@ def call_wsgi(app: Any, client: Client, sent: Sent) -> Response:
         "REQUEST_METHOD": sent.method,
         "SCRIPT_NAME": sent.prefix,
         "PATH_INFO": unquote(sent.target, "latin-1"),
-        "QUERY_STRING": "",
+        "QUERY_STRING": sent.query,
     }
     if sent.ip:
         environ["REMOTE_ADDR"] = sent.ip
-    if sent.api_key is not None:
-        environ["HTTP_X_API_KEY"] = sent.api_key.encode().decode("latin-1")
+    for name, value in sent.lines.items():
+        environ["HTTP_" + name.upper().replace("-", "_")] = value.encode().decode("latin-1")
     setup_testing_defaults(environ)
     starts: list[Any] = []
     with client:
@@ -143,6 +154,7 @@ def test_allows_with_headers(serve: Serve) -> None:
     }
     assert response.answer is not None
     assert response.answer.remaining == 1
+    assert response.answer.headers == ('"per-key";r=1', '"per-key";q=2')
 
 
 def test_denies_with_a_problem(serve: Serve) -> None:
@@ -196,52 +208,52 @@ def test_waits_for_its_turn(node: ScriptedNode, serve: Serve) -> None:
 
 
 @pytest.mark.parametrize(
-    ("sent", "endpoint"),
+    ("sent", "paths"),
     [
-        (Sent("POST", "//%6cogin"), "POST /login"),
-        (Sent("HEAD", "/Login/"), "GET /Login/"),
-        (Sent(target="/login%0A"), "GET /login"),
-        (Sent(target="/users%3Alogin%2Fa"), "GET /users:login/a"),
-        (Sent(target="/a%3Fb%23%2541%C3%A9"), "GET /a%3Fb%23%2541%C3%A9"),
-        (Sent(target="/login", prefix="/api"), "GET /login"),
-        (Sent(target="", prefix="/api"), "GET /"),
+        (Sent("HEAD", "//%4cogin/../", query="a=%20"), ["//Login/../?a=%20"]),
+        (Sent(target="/a%3Ab%2Fc%3Fd%23%2541%C3%A9"), ["/a:b/c%3Fd%23%2541%C3%A9"]),
+        (Sent(target="/login", prefix="/api"), ["/login"]),
+        (Sent(target="", prefix="/api"), ["/"]),
+        (Sent(target="/shopping"), ["/shopping"]),
+        (Sent(target="/shop/a%0A"), ["/shop/a%0A", "/a%0A", "/shop/a", "/a"]),
     ],
 )
-def test_endpoint_follows_the_router(
-    node: ScriptedNode, serve: Serve, sent: Sent, endpoint: str
+def test_target_follows_the_router(
+    node: ScriptedNode, serve: Serve, sent: Sent, paths: list[str]
 ) -> None:
-    serve()(sent)
-    assert node.records[0].endpoint == endpoint
+    serve(prefix="/shop/")(sent)
+    (record,) = forwards(node)
+    assert (record.method, record.target, record.address) == (sent.method, paths[0], sent.ip)
+    assert record.notes == [("path", it) for it in paths[1:]]
+    assert (record.key, record.endpoint, record.attributes, record.costs) == ("", "", {}, {})
 
 
-@pytest.mark.parametrize(
-    ("ip", "key"),
-    [
-        ("192.0.2.7", "192.0.2.7"),
-        ("::ffff:192.0.2.7", "192.0.2.7"),
-        ("2001:db8:1:2:3::4", "2001:db8:1:2::/64"),
-        ("fe80::1%eth0", "fe80::/64"),
-        ("2001:0:0:1::4", "2001:0:0:1::/64"),
-        ("::1", "::/64"),
-        ("64:ff9b::c000:207", "192.0.2.7"),
-        ("64:ff9b:1::C000:207", "64:ff9b:1::c000:207"),
-        ("no:address", "no:address"),
-        (None, "-"),
-    ],
-)
-def test_default_key_is_the_address(
-    node: ScriptedNode, serve: Serve, ip: str | None, key: str
-) -> None:
-    serve()(Sent(ip=ip))
-    assert node.records[0].key == key
-    assert node.records[0].attributes == ({"ip": ip} if ip else {})
+def test_sends_only_the_headers_that_the_node_reads(node: ScriptedNode, serve: Serve) -> None:
+    listed = replying(decision(list_id=7, names=["x-plan-b"]))
+    node.respond = in_turn(listed, allow, replying(status(OTHER_HEADERS)))
+    call = serve(key_header="X-Api-Key")
+    sent = Sent(api_key="ann", headers={"host": "shop", "X_Plan.b": "pro"})
+    assert [call(sent).status for _ in range(4)] == [200] * 4
+    every, some = (0, ["ann", "pro", "shop"]), (7, ["ann", "pro"])
+    got = [(it.list_id, sorted(value for _, value in it.headers)) for it in forwards(node)]
+    assert got == [every, some, some, every, every]
+    assert {it.host for it in forwards(node)} == {"shop"}
+
+
+def test_remembers_a_bounded_number_of_header_names() -> None:
+    names = HeaderList(1, [b"a"])
+    assert not any(names[f"HTTP_{number}"] for number in range(2 * _FIELDS_MAX + 1))
+    assert (names[b"b" * 200], len(names)) == (b"", 1)
 
 
 def test_key_from_a_header(node: ScriptedNode, serve: Serve) -> None:
     call = serve(key_header="X-Api-Key")
-    for api_key in ("é", "", None):
-        call(Sent(api_key=api_key))
-    assert [record.key for record in node.records] == ["é", "-", "-"]
+    preflight = Sent("OPTIONS", headers={"origin": "a", "access-control-request-method": "GET"})
+    for sent in (Sent(api_key="é"), Sent(api_key=""), Sent(), preflight):
+        call(sent)
+    keys = [(it.key, it.key_header) for it in forwards(node)]
+    assert keys == [("", "x-api-key"), ("-", ""), ("-", ""), ("", "")]
+    assert ("x-api-key", "é") in forwards(node)[0].headers
     with pytest.raises(ValueError, match="not both"):
         serve(key_header="X-Api-Key", key=str)
 
@@ -253,7 +265,7 @@ def test_functions_shape_or_skip_the_check(node: ScriptedNode, serve: Serve) -> 
     )(Sent())
     (record,) = node.records
     assert (record.key, record.endpoint, record.costs) == ("k", "e", {"": 3})
-    assert record.attributes == {"ip": "192.0.2.7", "a": "b"}
+    assert record.attributes == {"a": "b"}
 
 
 def test_silent_node_gets_the_policy(node: ScriptedNode, serve: Serve) -> None:
@@ -271,61 +283,47 @@ def test_silent_node_gets_the_policy(node: ScriptedNode, serve: Serve) -> None:
         "detail": "the rate limiter does not answer",
     }
 
-    first, second = map(serve(LocalLimit(1, 3600)), [Sent()] * 2)
-    assert (first.status, second.status) == (200, 429)
+    call = serve(LocalLimit(1, 3600), key_header="X-Api-Key")
+    first, second, *others = map(call, [Sent(), Sent(), Sent(api_key="a"), Sent(ip="::2")])
+    assert [it.status for it in (first, second, *others)] == [200, 429, 200, 200]
     assert json.loads(second.body)["violated-policies"] == ["local"]
     assert "retry-after" in second.headers
     assert not any("ratelimit" in name for name in [*first.headers, *second.headers])
 
 
 def test_error_never_passes(node: ScriptedNode, serve: Serve) -> None:
-    for target in ("/" + "%FF" * 30_000, "/files/%2e%2e/health", "/./login"):
-        assert serve()(Sent(target=target)).status == 400
+    for sent in (
+        Sent(target="/" + "%FF" * 30_000),
+        Sent(headers=dict.fromkeys("ab", "c" * 40_000)),
+    ):
+        assert serve()(sent).status == 431
+    assert serve(cost=lambda _: None)(Sent()).status == 500
     assert serve(key=lambda _: 42)(Sent()).status == 500
-    node.respond = replying(status(2))
-    assert serve()(Sent()).status == 500
+    for code in (2, OTHER_HEADERS):
+        node.respond = replying(status(code))
+        assert serve()(Sent()).status == 500
 
 
-def test_a_forwarded_port_makes_no_new_key(node: ScriptedNode, serve: Serve) -> None:
-    for ip in ("192.0.2.7:5001", "[2001:db8::7]:5002"):
-        serve()(Sent(ip=ip))
-    assert [record.key for record in node.records] == ["192.0.2.7", "2001:db8::/64"]
+def test_refuses_with_the_status_of_the_node(node: ScriptedNode, serve: Serve) -> None:
+    for code, own in ((403, 418), (503, 418), (400, 400)):
+        node.respond = replying(decision(allowed=False, http_status=code, detail="two keys"))
+        problem = json.loads(serve()(Sent()).body)
+        assert (problem["status"], problem["detail"] == "two keys") == (code, code == 400)
+        assert serve(on_denied=lambda *_: (418, {}, ""))(Sent()).status == own
 
 
-@pytest.mark.parametrize("is_strict", [True, False])
-def test_wsgi_ignores_a_trailing_slash_if_flask_does(node: ScriptedNode, is_strict: bool) -> None:
-    flask = importlib.import_module("flask").Flask("shop")
-    client = Client(timeout_s=PATIENCE_S)
-    app = wsgi.RateLimitMiddleware(flask.wsgi_app, client)
-    flask.add_url_rule("/login", "login", lambda: "ran", strict_slashes=is_strict)
-    environ = {"PATH_INFO": "/login/"}
-    setup_testing_defaults(environ)
-    body = b"".join(app(environ, lambda *_: lambda _: None))
-    client.close()
-    assert (body == b"ran") != is_strict
-    assert ("path-ignores" in node.records[0].attributes) != is_strict
+def test_old_node_gets_the_policy(
+    node: ScriptedNode, serve: Serve, caplog: pytest.LogCaptureFixture
+) -> None:
+    node.respond = replying(status(UNSUPPORTED))
+    assert [serve(it)(Sent()).status for it in ("allow", "deny")] == [200, 503]
+    assert "upgrade the node first" in caplog.text
 
 
 def test_busy_client_lets_nothing_pass(node: ScriptedNode, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(_core, "CALLS_MAX", 0)
     client = AsyncClient()
-    call = partial(call_asgi, asgi.RateLimitMiddleware(asgi_app, client), client)
-    assert [call(Sent(target=target)).status for target in ("/", "/" * 2 + "a" * 70_000)] == [
-        503,
-        400,
-    ]
-
-
-@pytest.mark.parametrize(("name", "keys"), [("X-Api-Key", []), ("X-Forwarded-For", ["first"])])
-def test_asgi_lets_only_a_list_repeat_as_the_key_header(
-    node: ScriptedNode, name: str, keys: list[str]
-) -> None:
-    client = AsyncClient(timeout_s=PATIENCE_S)
-    scope = asgi_scope(Sent())
-    scope["headers"] = [(name.encode(), b"first"), (name.lower().encode(), b"second")]
-    start, _ = run_asgi(asgi.RateLimitMiddleware(asgi_app, client, key_header=name), scope, client)
-    assert [record.key for record in node.records] == keys
-    assert (start["status"] == 400) == (not keys)
+    assert call_asgi(asgi.RateLimitMiddleware(asgi_app, client), client, Sent()).status == 503
 
 
 def test_asgi_strips_only_whole_prefixes(node: ScriptedNode) -> None:
@@ -333,7 +331,7 @@ def test_asgi_strips_only_whole_prefixes(node: ScriptedNode) -> None:
     scope = asgi_scope(Sent(target="/apiary"))
     scope["root_path"] = "/api"
     run_asgi(asgi.RateLimitMiddleware(asgi_app, client), scope, client)
-    assert node.records[0].endpoint == "GET /apiary"
+    assert forwards(node)[0].target == "/apiary"
 
 
 def test_asgi_limits_websockets_but_not_lifespan(node: ScriptedNode) -> None:
@@ -373,31 +371,6 @@ def test_asgi_awaits_async_functions(node: ScriptedNode) -> None:
         wsgi.RateLimitMiddleware(wsgi_app, skip=functions["skip"])
 
 
-@pytest.mark.parametrize(("server", "ip"), [(("::", 80), "0.0.0.0"), (("/socket", None), None)])
-def test_asgi_caller_without_an_address(node: ScriptedNode, server: object, ip: str | None) -> None:
-    client = AsyncClient(timeout_s=PATIENCE_S)
-    scope = {**asgi_scope(Sent(ip=None)), "server": server}
-    run_asgi(asgi.RateLimitMiddleware(asgi_app, client), scope, client)
-    assert node.records[0].attributes.get("ip") == ip
-
-
-@pytest.mark.parametrize(
-    ("limits", "checked"),
-    [
-        (("all", "all"), ["GET /login"]),
-        (("short", "long"), ["GET /login", "GET /shop/login"]),
-    ],
-)
-def test_own_prefix_gives_two_readings(
-    node: ScriptedNode, serve: Serve, limits: tuple[str, str], checked: list[str]
-) -> None:
-    node.respond = lambda request: [
-        request.reply(*(decision(name=limits["shop" in it.endpoint]) for it in request.records))
-    ]
-    serve(prefix="/shop/")(Sent(target="/shop/login"))
-    assert [record.endpoint for record in node.records if record.op == "check"] == checked
-
-
 def test_fastapi_example(node: ScriptedNode, monkeypatch: pytest.MonkeyPatch) -> None:
     client = AsyncClient(timeout_s=PATIENCE_S)
     monkeypatch.setattr(asgi, "AsyncClient", lambda: client)
@@ -434,8 +407,8 @@ def test_refused_credential_is_logged_counted_and_decided_by_the_policy(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     node.greet = lambda hello: hello.error(NO_CREDENTIAL)
-    call = serve(policy, prefix="/shop")
-    assert [call(Sent(target=target)).status for target in ("/", "/shop/a")] == statuses
+    call = serve(policy)
+    assert [call(Sent()).status for _ in range(2)] == statuses
     assert isinstance(call, partial)
     assert call.args[0].client.credential_fallbacks == 2
     (report,) = (it.message for it in caplog.records if it.levelname == "ERROR")

@@ -1,4 +1,4 @@
-"""Counting by outcome, nested middleware and the application's own refusal."""
+"""Counting by outcome, reports, nested middleware and the application's own refusal."""
 
 import asyncio
 import importlib
@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import anyio
 import anyio.lowlevel
@@ -15,14 +15,13 @@ import flask
 import pytest
 from fastapi import FastAPI
 from fastapi.responses import PlainTextResponse
-from frames import SETTLEMENTS, Op, Record, decision, settled
-from scripted_node import PATIENCE_S, ScriptedNode, by_op, overloaded, replying, wait_until
-from test_middleware import Sent, asgi_app, asgi_scope, call_asgi, call_wsgi, wsgi_app
+from frames import RESERVES, Op, Report, decision, settled
+from scripted_node import PATIENCE_S, ScriptedNode, by_op, in_turn, overloaded, replying, wait_until
+from test_middleware import Sent, asgi_app, asgi_scope, call_asgi, call_wsgi, forwards, wsgi_app
 
-from rlnode import Answer, AsyncClient, BusyError, Check, Client, Outcome, asgi, wsgi
+from rlnode import AsyncClient, BusyError, Client, Outcome, asgi, wsgi
 from rlnode._asgi_inbox import READ_AHEAD_BYTES_MAX
 from rlnode._outcome import Hold
-from rlnode._passage import Passage
 
 LOGIN = {"outcome": Outcome([401, 403])}
 
@@ -32,6 +31,8 @@ class Script:
     """A response of two chunks, and what happens between them."""
 
     status: int = 200
+    """With 0, the application raises an exception instead."""
+    header: tuple[str, str] = ("x", "y")
     length: int = 4
     method: str = "POST"
     hangs_up: bool = False
@@ -40,12 +41,16 @@ class Script:
 
 
 def costs(node: ScriptedNode, op: Op) -> list[dict[str, int]]:
+    if op == "reserve":
+        return [it.costs for it in forwards(node) if it.mode == RESERVES]
     return [it.costs for it in node.records if it.op == op]
 
 
 def play_wsgi(script: Script, layers: Any, is_over: Callable[[], bool]) -> None:
     def respond(_: wsgi.Environ, start: Any) -> Iterator[bytes]:
-        start(f"{script.status} -", [("Content-Length", str(script.length))])
+        if not script.status:
+            raise ZeroDivisionError
+        start(f"{script.status} -", [("Content-Length", str(script.length)), script.header])
         yield b"ab"
         wait_until(script.waits_for)
         if script.crashes:
@@ -61,7 +66,7 @@ def play_wsgi(script: Script, layers: Any, is_over: Callable[[], bool]) -> None:
             for _ in body:
                 if script.hangs_up:
                     break
-        body.close()
+        getattr(body, "close", list)()
         wait_until(is_over)
 
 
@@ -75,7 +80,9 @@ async def play_asgi(script: Script, layers: Any, is_over: Callable[[], bool]) ->
         return {"type": "http.disconnect"}
 
     async def respond(_: asgi.Scope, __: asgi.Receive, send: asgi.Send) -> None:
-        headers = [(b"content-length", b"%d" % script.length)]
+        if not script.status:
+            raise ZeroDivisionError
+        headers = [(b"content-length", b"%d" % script.length), [*map(str.encode, script.header)]]
         await send({"type": "http.response.start", "status": script.status, "headers": headers})
         await send({"type": "http.response.body", "body": b"ab", "more_body": True})
         if script.hangs_up:
@@ -127,9 +134,11 @@ def play(
         (Script(200), 0),
         (Script(404), 0),
         (Script(401), 1),
-        (Script(500), 1),
-        (Script(503), 0),
-        (Script(crashes=True), 1),
+        (Script(500), 0),
+        (Script(503, hangs_up=True), 0),
+        (Script(0), 0),
+        (Script(crashes=True), 0),
+        (Script(401, crashes=True), 1),
         (Script(hangs_up=True), 1),
         (Script(hangs_up=True, length=2), 0),
         (Script(hangs_up=True, method="HEAD"), 0),
@@ -139,7 +148,7 @@ def play(
 )
 def test_commits_the_outcome(node: ScriptedNode, play: Play, script: Script, failures: int) -> None:
     play(script, LOGIN)
-    assert costs(node, "reserve") == [{"requests": 1, "failures": 1}]
+    assert costs(node, "reserve") == [{"failures": 1}]
     assert costs(node, "commit") == [{"failures": failures}]
 
 
@@ -161,8 +170,38 @@ def test_errors_can_have_their_own_unit(
 ) -> None:
     """As failures, the errors of an outage got the application's users blocked."""
     play(script, {"outcome": Outcome([403], error_unit="errors")}, LOGIN)
-    assert costs(node, "reserve") == [{"requests": 1, "failures": 1, "errors": 1}]
+    assert costs(node, "reserve") == [{"failures": 1, "errors": 1}]
     assert costs(node, "commit") == [{"failures": 0, "errors": 0} | cost]
+
+
+@pytest.mark.parametrize("script", [Script(500), Script(0), Script(crashes=True)])
+def test_an_error_is_a_failure_if_it_is_named(
+    node: ScriptedNode, play: Play, script: Script
+) -> None:
+    play(script, {"outcome": Outcome([500], error_unit="errors")})
+    assert costs(node, "commit") == [{"failures": 1, "errors": 0}]
+
+
+@pytest.mark.parametrize(
+    ("script", "wanted", "reports"),
+    [
+        (Script(404), {}, [(404, 0, "")]),
+        (Script(404), {"statuses": [401]}, []),
+        (Script(0), {"statuses": [500]}, [(500, 0, "")]),
+        (Script(401, hangs_up=True), {"statuses": [401]}, [(401, 0, "")]),
+        (Script(header=("Grpc-Status", "16")), {"statuses": [401]}, [(200, 0, "16")]),
+        (Script(), {"statuses": [401], "needs_bytes": True}, [(200, 4, "")]),
+        (Script(crashes=True), {"needs_bytes": True}, [(200, 0, ""), (200, 2, "")]),
+        (Script(method="HEAD"), {"needs_bytes": True}, [(200, 0, "")]),
+    ],
+)
+def test_reports_once_what_the_node_wants(
+    node: ScriptedNode, play: Play, script: Script, wanted: Any, reports: Any
+) -> None:
+    node.respond = by_op(forward=replying(decision(token="t", **wanted)), report=overloaded)
+    play(script, {})
+    got = [it for it in node.records if isinstance(it, Report) and it.token == "t"]
+    assert [(it.http_status, it.body_bytes, it.grpc_status) for it in got] == reports
 
 
 def test_a_function_judges_and_its_error_is_a_failure(node: ScriptedNode, play: Play) -> None:
@@ -177,7 +216,7 @@ def test_renews_while_streaming(
     monkeypatch.setattr(Hold, "renew_after_s", 0.005)
     play(Script(waits_for=lambda: len(costs(node, "renew")) > 1), {"outcome": Outcome(ttl_s=7)})
     first, *_, last = node.records
-    assert (first.ttl_ms, first.costs, last.op, last.costs) == (7000, {"requests": 1}, "commit", {})
+    assert (first.ttl_ms, first.costs, last.op, last.costs) == (7000, {}, "commit", {})
 
 
 def test_warns_of_an_unknown_unit(
@@ -188,86 +227,65 @@ def test_warns_of_an_unknown_unit(
     assert caplog.text.count("no limit counts the unit `failures`") == 1
 
 
+PAID, OWED, SLOTS = ("paid", "/"), ("owed", "failures"), ("owed-slots", "")
+
+
 @pytest.mark.parametrize(
-    ("layers", "ops"),
+    ("layers", "notes"),
     [
-        (({}, LOGIN), ["check", "reserve", "commit"]),
-        ((LOGIN, {}), ["reserve", "commit"]),
-        (({"outcome": Outcome([404])}, LOGIN), ["reserve", "commit"]),
-        (({"outcome": Outcome()}, LOGIN), ["reserve", "commit", "reserve", "commit"]),
+        (({}, {}), []),
+        (({}, LOGIN), [[OWED, SLOTS, PAID]]),
+        ((LOGIN, {}), []),
+        (({"outcome": Outcome([404])}, LOGIN), []),
+        (({"outcome": Outcome()}, LOGIN), [[OWED, PAID]]),
+        (({"cost": lambda _: 2}, LOGIN), [[]]),
+        (({"key": lambda _: "ann"}, LOGIN), [[]]),
     ],
 )
 def test_nested_middleware_counts_each_unit_once(
-    node: ScriptedNode, play: Play, layers: Any, ops: list[Op]
+    node: ScriptedNode, play: Play, layers: Any, notes: Any
 ) -> None:
     play(Script(401), *layers)
-    assert node.ops == ops
-    assert sum(it.costs.get("requests", 1) for it in node.records if it.op != "commit") == 1
-    assert node.records[-1].costs == {"failures": 1}
+    assert [it.notes for it in forwards(node)] == [[], *notes]
+    assert sum(it.get("failures", 0) for it in costs(node, "commit")) == (LOGIN in layers)
 
 
 @pytest.mark.parametrize(
-    ("inner_limit", "checked"), [("all", ["GET /v1/a"]), ("own", ["GET /v1/a", "GET /a"])]
+    ("layers", "owed"), [(({}, {}), []), (({}, LOGIN), [OWED, SLOTS]), ((LOGIN, LOGIN), [])]
 )
-def test_mounted_application_checks_again_only_for_a_limit_of_its_own(
-    node: ScriptedNode, inner_limit: str, checked: list[str]
+def test_mounted_application_names_the_path_that_is_paid(
+    node: ScriptedNode, layers: Any, owed: Any
 ) -> None:
     """A mount shortens the path, so the checks differed and every limit counted twice."""
-    names = {"GET /v1/a": "all", "GET /a": inner_limit}
-    node.respond = lambda request: [
-        request.reply(*(decision(name=names[it.endpoint]) for it in request.records))
-    ]
-    client, outer, inner = AsyncClient(timeout_s=PATIENCE_S), FastAPI(), FastAPI()
-    for app in (outer, inner):
-        app.add_middleware(asgi.RateLimitMiddleware, client=client)
-    outer.mount("/v1", inner)
-    call_asgi(outer, client, Sent(target="/v1/a"))
-    assert [it.endpoint for it in node.records if it.op == "check"] == checked
-
-
-@pytest.mark.parametrize("layers", [({}, {}), ({}, LOGIN), (LOGIN, LOGIN)])
-@pytest.mark.parametrize(("unit", "requests"), [("failures", 0), ("requests", 1)])
-def test_mounted_application_charges_again_only_what_its_own_limit_counts(
-    node: ScriptedNode, layers: Any, unit: str, requests: int
-) -> None:
-    def decide(it: Record) -> bytes:
-        name = "own" if it.endpoint == "GET /a" else "all"
-        granted = it.minimums if it.op == "reserve" else None
-        fits = it.costs.get(unit, 0) <= 2
-        return (
-            settled()
-            if it.op in SETTLEMENTS
-            else decision(name=name, allowed=fits, granted=granted)
-        )
-
-    node.respond = lambda request: [request.reply(*map(decide, request.records))]
+    node.respond = in_turn(replying(decision(name="outer")), replying(decision(name="")))
     client, outer, inner = AsyncClient(timeout_s=PATIENCE_S), FastAPI(), FastAPI()
     for app, options in zip((outer, inner), layers, strict=True):
         app.add_middleware(asgi.RateLimitMiddleware, client=client, **options)
     outer.mount("/v1", inner)
-    call_asgi(outer, client, Sent(target="/v1/a"))
-    (spent,) = (
-        it for it in node.records if it.op in ("check", "reserve") and it.endpoint == "GET /a"
-    )
-    assert spent.costs.get("requests", 1) == requests
+    answer = call_asgi(outer, client, Sent(target="/v1/a")).answer
+    assert (forwards(node)[1].target, forwards(node)[1].notes) == ("/a", [*owed, ("paid", "/v1/a")])
+    assert answer is not None
+    assert answer.limit_name == "outer"
 
 
-def test_mounted_application_keeps_its_path_after_unanswered_peeks() -> None:
-    state: dict[str, Any] = {}
-    with Passage[Hold](state, None, [Check("ann", "POST /v1/login")], True):
-        inner = Passage[Hold](state, None, [Check("ann", "POST /login")], True)
-    inner.handle_mount_peeks([Answer(True, silence="timed_out")] * 2, is_strict=True)
-    assert "POST /login" in [it.endpoint for it in inner.to_readings(Outcome([401]))]
+@pytest.mark.parametrize(("error", "failures"), [(None, 0), (OSError, 1)])
+def test_asgi_tells_a_broken_body_from_a_failed_write(
+    node: ScriptedNode, error: Any, failures: int
+) -> None:
+    async def respond(_: asgi.Scope, __: asgi.Receive, send: asgi.Send) -> None:
+        await send({"type": "http.response.start", "status": 200})
 
+    async def main() -> None:
+        async with AsyncClient(timeout_s=PATIENCE_S) as client:
+            app = asgi.RateLimitMiddleware(respond, client, outcome=Outcome([401]))
+            with suppress(OSError):
+                await app(
+                    asgi_scope(Sent()), asyncio.Queue[Any]().get, AsyncMock(side_effect=error)
+                )
+            await asyncio.to_thread(wait_until, lambda: costs(node, "commit"))
 
-def test_mounted_application_reserves_the_failure_under_both_paths() -> None:
-    state: dict[str, Any] = {}
-    with Passage[Hold](state, None, [Check("ann", "POST /v1/login")], True):
-        inner = Passage[Hold](state, None, [Check("ann", "POST /login")], True)
-    assert {it.endpoint: it.cost for it in inner.to_readings(Outcome([401]))} == {
-        "POST /login": {"requests": 1, "failures": 1},
-        "POST /v1/login": {"requests": 0, "failures": 1},
-    }
+    asyncio.run(main())
+    assert costs(node, "commit") == [{"failures": failures}]
 
 
 def test_reads_ahead_within_a_bound_and_a_cancelled_request_fails(node: ScriptedNode) -> None:
@@ -357,8 +375,8 @@ def test_refuses_an_invalid_outcome(options: dict[str, Any]) -> None:
         Outcome(**options)
 
 
-def ask(kind: str, target: str = "/", **options: Any) -> Any:
-    sent = Sent(target=target)
+def ask(kind: str, **options: Any) -> Any:
+    sent = Sent()
     if kind == "asgi":
         aclient = AsyncClient(timeout_s=PATIENCE_S, on_silence="deny")
         return call_asgi(asgi.RateLimitMiddleware(asgi_app, aclient, **options), aclient, sent)
@@ -367,12 +385,10 @@ def ask(kind: str, target: str = "/", **options: Any) -> Any:
 
 
 @pytest.mark.parametrize("kind", ["asgi", "wsgi"])
-def test_denied_reading_releases_the_other(node: ScriptedNode, kind: str) -> None:
-    peeks = [decision(name="short"), decision(name="long")]
-    replies = iter([peeks, [decision(granted=[1, 1])], [decision(allowed=False)], [settled()]])
-    node.respond = lambda request: [request.reply(*next(replies))]
-    assert ask(kind, "/shop/a", prefix="/shop", outcome=Outcome([401])).status == 429
-    assert node.ops[2:] == ["reserve", "reserve", "release"]
+def test_a_turn_that_never_comes_is_released(node: ScriptedNode, kind: str) -> None:
+    node.respond = in_turn(replying(decision(delay_ns=2**64 - 1)))
+    assert ask(kind, outcome=Outcome([401])).status == 429
+    assert node.ops == ["forward", "release"]
 
 
 @pytest.mark.parametrize("kind", ["asgi", "wsgi"])
@@ -383,7 +399,7 @@ def test_leaves_out_the_headers(node: ScriptedNode, kind: str) -> None:
 
 
 @pytest.mark.parametrize("kind", ["asgi", "wsgi"])
-def test_own_refusal_replaces_only_a_429(node: ScriptedNode, kind: str) -> None:
+def test_own_refusal_replaces_only_a_denial(node: ScriptedNode, kind: str) -> None:
     node.respond = replying(decision(allowed=False))
     native = PlainTextResponse if kind == "asgi" else flask.Response
     for own in ((420, {"Retry-After": "9"}, "calm"), native("calm", 420, {"Retry-After": "9"})):

@@ -9,7 +9,7 @@ from contextlib import suppress
 from typing import NoReturn
 
 import pytest
-from frames import Request
+from frames import RESERVATION_ID, RESERVES, decision
 from scripted_node import (
     ScriptedNode,
     allow,
@@ -19,28 +19,30 @@ from scripted_node import (
     in_turn,
     late,
     overloaded,
+    wait_until,
 )
 from test_core import MS, World, healthy, starting
-from test_middleware import Sent, asgi_app, asgi_scope, call_asgi, call_wsgi, wsgi_app
+from test_middleware import Sent, asgi_app, asgi_scope, call_asgi, call_wsgi, forwards, wsgi_app
 
 from rlnode import AsyncClient, Check, Client, Outcome, Silence, asgi, wsgi
+from rlnode._codec import encode_settlement
 
+COMMIT = encode_settlement("commit", RESERVATION_ID)
 Guess = Callable[[str], int]
 
 
 @pytest.fixture(params=["asgi", "wsgi"])
 def guess(request: pytest.FixtureRequest, node: ScriptedNode) -> Guess:
     if request.param == "asgi":
-        one = asgi.RateLimitMiddleware(asgi_app, outcome=Outcome([401]), prefix="/shop")
+        one = asgi.RateLimitMiddleware(asgi_app, outcome=Outcome([401]))
         return lambda target: call_asgi(one, one.client, Sent(target=target)).status
-    other = wsgi.RateLimitMiddleware(wsgi_app, outcome=Outcome([401]), prefix="/shop")
+    other = wsgi.RateLimitMiddleware(wsgi_app, outcome=Outcome([401]))
     return lambda target: call_wsgi(other, other.client, Sent(target=target)).status
 
 
-@pytest.mark.parametrize("target", ["/login", "/shop/login"])
-def test_no_guess_passes_a_full_client(node: ScriptedNode, target: str) -> None:
+def test_no_guess_passes_a_full_client(node: ScriptedNode) -> None:
     node.respond = deny
-    app = asgi.RateLimitMiddleware(asgi_app, outcome=Outcome([401]), prefix="/shop")
+    app = asgi.RateLimitMiddleware(asgi_app, outcome=Outcome([401]))
     statuses = set()
 
     async def send(message: asgi.Message) -> None:
@@ -49,7 +51,7 @@ def test_no_guess_passes_a_full_client(node: ScriptedNode, target: str) -> None:
 
     async def main() -> None:
         receive = asyncio.Queue[asgi.Message]().get
-        scopes = [asgi_scope(Sent(target=target)) for _ in range(1500)]
+        scopes = [asgi_scope(Sent()) for _ in range(1500)]
         async with app.client:
             await asyncio.gather(*(app(it, receive, send) for it in scopes))
 
@@ -65,18 +67,18 @@ def test_a_reserve_outlasts_the_default_timeout(node: ScriptedNode, guess: Guess
 def test_two_unanswered_reserves_at_a_living_node_give_503(
     node: ScriptedNode, guess: Guess
 ) -> None:
-    node.respond = by_op(deny, reserve=overloaded)
+    node.respond = by_op(deny, forward=overloaded)
     assert guess("/") == 503
-    assert sum(it.op == "reserve" for it in node.records) == 2
+    assert [it.mode for it in forwards(node)] == [RESERVES] * 2
 
 
-def test_unanswered_peeks_shed_no_reading(node: ScriptedNode, guess: Guess) -> None:
-    def respond(request: Request) -> list[bytes]:
-        is_limited = request.records[0].endpoint == "GET /shop/login"
-        return deny(request) if is_limited else allow(request)
-
-    node.respond = by_op(respond, peek=overloaded)
-    assert guess("/shop/login") == 429
+def test_a_late_grant_is_released(node: ScriptedNode) -> None:
+    node.respond = by_op(forward=in_turn(ignore, deny))
+    app = wsgi.RateLimitMiddleware(wsgi_app, Client(timeout_s=0.5), outcome=Outcome([401]))
+    assert call_wsgi(app, app.client, Sent()).status == 429
+    first = node.requests[0]
+    first.send(first.reply(decision()))
+    wait_until(lambda: "release" in node.ops)
 
 
 def test_only_the_first_request_waits_for_a_hung_node(node: ScriptedNode, guess: Guess) -> None:
@@ -92,20 +94,19 @@ def test_a_commit_outlasts_three_attempts(node: ScriptedNode) -> None:
 
     async def main() -> None:
         async with AsyncClient(timeout_s=5) as client:
-            assert await (await client._reserve_strictly(Check("a"), None)).commit()
+            assert await client._commit_strictly(COMMIT)
 
     asyncio.run(main())
     with Client(timeout_s=5) as client:
-        assert client._reserve_strictly(Check("b"), None).commit()
+        assert client._commit_strictly(COMMIT)
 
 
 def test_a_commit_passes_a_full_client(node: ScriptedNode) -> None:
     async def main() -> None:
         async with AsyncClient(timeout_s=5) as client:
-            reservation = await client._reserve_strictly(Check("a"), None)
             node.respond = by_op(ignore, commit=allow)
             flood = [asyncio.create_task(client.check("b")) for _ in range(1024)]
-            assert await reservation.commit()
+            assert await client._commit_strictly(COMMIT)
             for task in flood:
                 task.cancel()
 

@@ -4,7 +4,10 @@ import pytest
 
 from rlnode import Answer
 from rlnode._cors import ANSWERS_MAX, KEPT_S, CrossOriginCall, PreflightMemory
-from rlnode._http import HttpRequest, Responder
+from rlnode._forwarding import Verdict
+from rlnode._http import Responder
+from rlnode._responses import limit_headers
+from rlnode.wsgi import _read
 
 ALLOWED = [("Access-Control-Allow-Origin", "*"), ("Set-Cookie", "secret")]
 
@@ -16,10 +19,17 @@ def call(path: str) -> CrossOriginCall:
 def test_warns_every_ten_seconds_with_the_count(caplog: pytest.LogCaptureFixture) -> None:
     responder = Responder(iter([0, 0, 1, 9.9, 10, 11]).__next__)
     for _ in range(5):
-        request = HttpRequest("GET", [b"/"], None, None, False)
-        assert responder.handle_answer(request, Answer(True, silence="lost")) is None
+        request = _read({"REQUEST_METHOD": "GET"}, None)
+        assert responder.handle_verdict(request, Verdict(Answer(True, silence="lost"))) is None
     start = "the node does not answer (lost); requests decided without a node:"
     assert caplog.messages == [f"{start} 1", f"{start} 3"]
+
+
+@pytest.mark.parametrize(("own", "left_out"), [("X-RateLimit-Used", 0), ("RateLimit-Reset", 1)])
+def test_a_header_of_the_application_replaces_only_its_family(own: str, left_out: int) -> None:
+    lines = [(it, "1") for it in ("x-ratelimit-limit", "ratelimit-limit", "ratelimit-policy")]
+    kept = limit_headers(lines, [(own, "9"), ("RateLimit-Policy", "9")])
+    assert kept == lines[:left_out] + lines[left_out + 1 :]
 
 
 def test_repeats_only_the_cors_headers_of_an_approval_and_not_for_ever() -> None:

@@ -5,10 +5,11 @@ from collections.abc import Awaitable, Callable, Iterable
 from typing import Any
 
 import pytest
-from frames import FORBIDDEN, TOO_SHORT, decision, status
+from frames import FORBIDDEN, PEEKS, TOO_SHORT, decision, status
 from scripted_node import ScriptedNode, allow, by_op, deny, ignore, in_turn, rejecting
+from test_middleware import Sent, asgi_app, asgi_scope, forwards
 
-from rlnode import AsyncClient, Check, InvalidCheckError, RejectedError, _sharing
+from rlnode import AsyncClient, Check, InvalidCheckError, RejectedError, _sharing, asgi
 from rlnode._core import Core
 from rlnode._sharing import ALONE_MAX, CHECKS_MAX, RECORD_BYTES_MAX
 
@@ -152,3 +153,19 @@ def test_each_call_of_a_lost_frame_counts_as_load(node: ScriptedNode) -> None:
     answers = run(node, lambda client: at_once(client, ALONE + [Check("a")] * CHECKS_MAX))
     assert sizes(node) == [1] * ALONE_MAX + [CHECKS_MAX]
     assert not any(answers[ALONE_MAX:])
+
+
+@pytest.mark.parametrize("transport", ["udp"])
+def test_forwarded_requests_share_a_frame_and_are_repeated_as_peeks(node: ScriptedNode) -> None:
+    options: dict[str, Any] = {"attributes": lambda _: {"a": "b"}, "cost": lambda _: {"u": 2}}
+    outbox = asyncio.Queue[asgi.Message]()
+
+    async def case(client: AsyncClient) -> None:
+        app = asgi.RateLimitMiddleware(asgi_app, client, **options)
+        requests = [app(asgi_scope(Sent()), outbox.get, outbox.put) for _ in range(CHECKS_MAX)]
+        await asyncio.gather(*map(client.send, ALONE * 2), *requests)
+
+    node.respond = by_op(forward=in_turn(ignore, deny))
+    run(node, case)
+    assert [len(it.records) for it in node.requests if it.op == "forward"] == [CHECKS_MAX] * 2
+    assert (forwards(node)[-1].mode, outbox.get_nowait()["status"]) == (PEEKS, 429)

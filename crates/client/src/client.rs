@@ -320,6 +320,10 @@ impl Client {
         &self.inner.retry
     }
 
+    pub(crate) fn fallback(&self) -> &Fallback {
+        &self.inner.fallback
+    }
+
     pub(crate) fn nodes(&self) -> &Arc<AsyncNodes> {
         &self.inner.nodes
     }

@@ -159,7 +159,7 @@ fn as_unsent(silence: Silence) -> Silence {
 }
 
 /// What a refusal counts as, where it is treated like a silence.
-pub(crate) const REFUSED: Silence = Silence::Unreachable(io::ErrorKind::PermissionDenied);
+pub const REFUSED: Silence = Silence::Unreachable(io::ErrorKind::PermissionDenied);
 const UNTESTED: Silence = Silence::Unreachable(io::ErrorKind::NotConnected);
 
 #[cfg(test)]

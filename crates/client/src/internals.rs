@@ -5,6 +5,8 @@ pub use crate::address::{
     DEFAULT_UDP_PORT, Environment, SEQPACKET_SUFFIX, SOCKET_FILE_NAME, SOCKET_PATH_BYTES_MAX,
     default_socket_path, is_private_folder, private_folder, service_folder, socket_folders,
 };
+pub use crate::failover::REFUSED;
+pub use crate::forward::{Forwarded, NodeRuling};
 #[cfg(feature = "tls")]
 pub use crate::tcp::verifier::NodeVerifier;
 

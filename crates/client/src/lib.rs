@@ -20,6 +20,7 @@ mod environment;
 mod error;
 mod failover;
 mod fallback;
+mod forward;
 mod guard;
 mod host;
 mod inbound;

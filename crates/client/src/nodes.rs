@@ -150,6 +150,11 @@ impl AsyncNodes {
         }
     }
 
+    /// Sends a report once. If the node misses it, that response goes uncounted.
+    pub(crate) async fn report(&self, call: &wire::frame::GatewayCall<'_>) {
+        self.exchange(CallContent::Report(call), self.style, self.terms.timeout).await;
+    }
+
     /// Sends one frame to the first node that answers.
     async fn exchange(
         &self,

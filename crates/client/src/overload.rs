@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use limiter::{Op, Request};
+use wire::forwarded::{MiddlewareRequest, Mode};
 
 use crate::Silence;
 use crate::liveness::{NodeLiveness, PROBE_TIMEOUT, ProbeSeries, is_longer};
@@ -36,7 +37,7 @@ pub(crate) struct FrameCall<'a> {
     is_guarded: bool,
     is_loaded: bool,
     /// What replaces checks that a node may have spent.
-    peeks: Option<Vec<Request<'a>>>,
+    peeks: Option<Peeks<'a>>,
     /// Why earlier attempts have no answer.
     cause: Option<Silence>,
     is_last_overloaded: bool,
@@ -46,6 +47,12 @@ pub(crate) struct FrameCall<'a> {
     /// When the current attempt began, if a slow answer to it is no sign of life.
     patient_since_ns: Option<u64>,
     has_probed: bool,
+}
+
+#[derive(Debug)]
+enum Peeks<'a> {
+    Checks(Vec<Request<'a>>),
+    Forward(Box<MiddlewareRequest<'a>>),
 }
 
 /// What a call does next.
@@ -88,7 +95,11 @@ impl<'a> FrameCall<'a> {
     }
 
     pub(crate) fn content(&self) -> CallContent<'_> {
-        self.peeks.as_deref().map_or(self.content, CallContent::Checks)
+        match &self.peeks {
+            None => self.content,
+            Some(Peeks::Checks(peeks)) => CallContent::Checks(peeks),
+            Some(Peeks::Forward(peek)) => CallContent::Forward(peek),
+        }
     }
 
     /// Notes the number of the client's calls in progress.
@@ -178,10 +189,19 @@ impl<'a> FrameCall<'a> {
 }
 
 /// Returns `None` unless `content` has only checks and peeks.
-fn to_peeks(content: CallContent<'_>) -> Option<Vec<Request<'_>>> {
-    let CallContent::Checks(requests) = content else { return None };
-    let is_decision = |it: &Request<'_>| matches!(it.op, Op::Check | Op::Peek);
-    requests.iter().map(|it| is_decision(it).then(|| it.clone().with_op(Op::Peek))).collect()
+fn to_peeks(content: CallContent<'_>) -> Option<Peeks<'_>> {
+    match content {
+        CallContent::Checks(requests) => {
+            let is_decision = |it: &Request<'_>| matches!(it.op, Op::Check | Op::Peek);
+            let to_peek = |it| is_decision(it).then(|| it.clone().with_op(Op::Peek));
+            requests.iter().map(to_peek).collect::<Option<_>>().map(Peeks::Checks)
+        }
+        CallContent::Forward(request) if request.mode == Mode::Check => {
+            let peek = MiddlewareRequest { mode: Mode::Peek, ..request.clone() };
+            Some(Peeks::Forward(Box::new(peek)))
+        }
+        _ => None,
+    }
 }
 
 #[cfg(test)]

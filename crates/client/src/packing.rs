@@ -5,6 +5,8 @@ use std::time::Duration;
 use std::{iter, slice};
 
 use limiter::{Op, Request, Reservation, ReservationId, ReserveOptions, Settled, Settlement};
+use wire::forwarded::MiddlewareRequest;
+use wire::frame::GatewayCall;
 use wire::ratelimit::RateLimitFields;
 use wire::{
     DecodedAnswer, ErrorCode, FrameError, NeededWait, RequestWriter, ServerFrame, Status,
@@ -14,6 +16,7 @@ use wire::{
 use crate::answer::{Answer, Silence};
 use crate::error::Error;
 use crate::fallback::Fallback;
+use crate::forward::NodeRuling;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct FrameStyle {
@@ -41,6 +44,8 @@ pub(crate) enum CallContent<'a> {
     Reserve(&'a Request<'a>, &'a ReserveOptions<'a>),
     /// A settlement whose costs the caller has validated.
     Settle(ReservationId, &'a Settlement<'a>),
+    Forward(&'a MiddlewareRequest<'a>),
+    Report(&'a GatewayCall<'a>),
 }
 
 /// The prefix of a call's requests that one frame consumed.
@@ -72,6 +77,14 @@ impl PackedRequests {
             CallContent::Settle(id, settlement) => {
                 vec![frame.settle(id, settlement).map_err(Error::Unwritable)]
             }
+            CallContent::Forward(request) => {
+                frame.want_headers(true);
+                let written = request.validate().map_err(Error::Request).and_then(|()| {
+                    frame.middleware_call(request, style.max_wait_us).map_err(Error::Unwritable)
+                });
+                vec![written]
+            }
+            CallContent::Report(call) => vec![frame.gateway_call(call).map_err(Error::Unwritable)],
         };
         let frame = if style.is_padded { frame.pad_for_reply() } else { frame };
         frame.finish();
@@ -85,6 +98,11 @@ impl PackedRequests {
 
     pub(crate) fn has_checks(&self) -> bool {
         self.taken.iter().any(Result::is_ok)
+    }
+
+    /// The reason why the first request was not written, if it was not.
+    pub(crate) fn first_error(&self) -> Option<Error> {
+        self.taken.first()?.err()
     }
 
     pub(crate) fn is_single(&self) -> bool {
@@ -126,9 +144,10 @@ impl PackedRequests {
         let is_overloaded = matches!(outcome, FrameOutcome::Overloaded(_));
         let mut answered = match outcome {
             FrameOutcome::Answered(list, _) if list.len() == sent => Ok(list.into_iter()),
-            FrameOutcome::Answered(..) | FrameOutcome::Granted(_) | FrameOutcome::Settled(..) => {
-                Err(Ok(Silence::Garbled))
-            }
+            FrameOutcome::Answered(..)
+            | FrameOutcome::Granted(_)
+            | FrameOutcome::Settled(..)
+            | FrameOutcome::Ruled(_) => Err(Ok(Silence::Garbled)),
             FrameOutcome::Silent(silence) | FrameOutcome::Overloaded(silence) => Err(Ok(silence)),
             FrameOutcome::Failed(error) => Err(Err(error)),
         };
@@ -186,6 +205,8 @@ pub(crate) enum FrameOutcome {
     Answered(Vec<Result<Answer, Status>>, RateLimitFields),
     /// The node allowed a reserve. The header values are empty unless they were requested.
     Granted(Box<(Answer, Reservation, RateLimitFields)>),
+    /// The node answered a forwarded request.
+    Ruled(Box<NodeRuling>),
     /// The node answered a commit, release or renew.
     Settled(Settled, UnknownCosts),
     /// The node gave no decision, so the fallback applies.
@@ -230,6 +251,9 @@ impl FrameOutcome {
     fn of_answers<'a>(answers: impl Iterator<Item = Result<DecodedAnswer<'a>, Status>>) -> Self {
         let mut answers = answers.peekable();
         let first = answers.peek().and_then(|first| first.as_ref().ok());
+        if let Some(ruling) = first.and_then(NodeRuling::read) {
+            return Self::Ruled(Box::new(ruling));
+        }
         if let Some(outcome) = first.and_then(Self::of_reservation) {
             return outcome;
         }
@@ -256,7 +280,11 @@ impl FrameOutcome {
 
     /// Returns the id of the reservation that the node granted.
     pub(crate) fn granted_id(&self) -> Option<ReservationId> {
-        if let Self::Granted(grant) = self { Some(grant.1.id) } else { None }
+        match self {
+            Self::Granted(grant) => Some(grant.1.id),
+            Self::Ruled(ruling) => ruling.reservation.as_ref().map(|it| it.id),
+            _ => None,
+        }
     }
 
     /// Returns why the node decided none of the frame's checks, if another node might.
@@ -267,7 +295,7 @@ impl FrameOutcome {
                 (is_starting && !list.is_empty()).then_some(Silence::Starting)
             }
             Self::Silent(silence) | Self::Overloaded(silence) => Some(*silence),
-            Self::Granted(_) | Self::Settled(..) | Self::Failed(_) => None,
+            Self::Granted(_) | Self::Ruled(_) | Self::Settled(..) | Self::Failed(_) => None,
         }
     }
 

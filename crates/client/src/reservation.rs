@@ -51,7 +51,7 @@ impl GuardState {
     /// The answer to any settlement of a guard without an id.
     pub(crate) const NOT_ISSUED: Settled = Settled::new(SettleOutcome::Unknown, Wait::ZERO);
 
-    fn new(reservation: &Reservation) -> Self {
+    pub(crate) fn new(reservation: &Reservation) -> Self {
         Self {
             id: Some(reservation.id),
             ttl: Some(Duration::from_nanos(reservation.ttl.to_ns())),
@@ -145,9 +145,10 @@ pub(crate) fn read_settled(outcome: &FrameOutcome) -> Result<(Settled, UnknownCo
             [Err(status)] => Err(SettleError::Client(Error::Refused(status))),
             _ => Err(garbled),
         },
-        FrameOutcome::Granted(_) | FrameOutcome::Silent(_) | FrameOutcome::Overloaded(_) => {
-            Err(garbled)
-        }
+        FrameOutcome::Granted(_)
+        | FrameOutcome::Ruled(_)
+        | FrameOutcome::Silent(_)
+        | FrameOutcome::Overloaded(_) => Err(garbled),
     }
 }
 

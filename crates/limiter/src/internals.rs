@@ -33,7 +33,7 @@ pub use crate::plan::{
     OVERRIDES_MAX, OtherBuckets, Precedence, Rule, RuleAt, check_endpoint, check_value_pattern,
     endpoint_elsewhere,
 };
-pub use crate::reservations::{ReserveAnswer, ReserveTicket, SlotAnswer};
+pub use crate::reservations::{ReserveAnswer, ReserveTicket, Reserving, SlotAnswer};
 pub use crate::store::{Occupancy, RetiredCounts};
 pub use crate::sweep_timer::SweepTimer;
 pub use crate::top::{KeyCount, KeyRanking, LimitTop, TOP_MINUTES_MAX, Top};
@@ -43,7 +43,8 @@ pub use crate::check::explain::why_readings::{Reading, ReadingsWhy, Treatment};
 pub use crate::check::forwarded::readings::{CheckedReadings, Quotas};
 pub use crate::check::forwarded::report::{InvalidToken, REPORT_TOKEN_BYTES_MAX, WantedReport};
 pub use crate::model::{
-    Ambiguity, CountedEvent, Field, KEY_FIELD, Objection, READINGS_MAX, Readings, ResponsePart,
+    Ambiguity, CountedEvent, Field, KEY_FIELD, Objection, Paid, READINGS_MAX, Readings, Relay,
+    ResponsePart,
 };
 pub use crate::plan::{PATH_IGNORES, ROUTE_FIELD, endpoint_fills, most_lenient, shared_spelling};
 

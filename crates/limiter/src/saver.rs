@@ -10,10 +10,10 @@ use crate::model::{
     StorePart, TailRow, When,
 };
 use crate::plan::Rule;
-use crate::reactions::{load_coverage, save_coverage};
-use crate::remembered::REMEMBERED;
+use crate::reactions::{load_limit_record, save_coverage};
+use crate::remembered::{REMEMBERED, RememberedUsage};
 use crate::repairs::BucketSet;
-use crate::replica::{load_debt, push_row, save_debts};
+use crate::replica::{push_row, save_debts};
 use crate::state::PinnedPlan;
 use crate::store::{Filling, LockedShard, OpenBucket, SavedPart};
 
@@ -31,6 +31,8 @@ pub struct Saver<'l> {
     history: &'l SharedHistory,
     /// Only a member has one.
     sampler: Option<&'l Sampler>,
+    /// See [`Self::after_reboot`].
+    downtime_ns: u64,
 }
 
 impl<'l> Saver<'l> {
@@ -39,7 +41,13 @@ impl<'l> Saver<'l> {
         history: &'l SharedHistory,
         sampler: Option<&'l Sampler>,
     ) -> Self {
-        Self { plan, history, sampler }
+        Self { plan, history, sampler, downtime_ns: 0 }
+    }
+
+    /// Says that only the wall clock has measured this part of the ages in each [load](Self::load).
+    #[must_use]
+    pub fn after_reboot(self, downtime_ns: u64) -> Self {
+        Self { downtime_ns, ..self }
     }
 
     /// Starts tracking changes for [`Self::save_changes`]. With `is_new`, every bucket counts as
@@ -126,7 +134,7 @@ impl<'l> Saver<'l> {
         mode: LoadMode,
     ) -> LoadCounts {
         let plan = &self.plan;
-        let mut load = BucketLoad::new(mode);
+        let mut load = BucketLoad { downtime_ns: self.downtime_ns, ..BucketLoad::new(mode) };
         let is_same_shard = |a: &SavedBucket, b: &SavedBucket| {
             plan.store.shard_of(a.hash) == plan.store.shard_of(b.hash)
         };
@@ -135,10 +143,10 @@ impl<'l> Saver<'l> {
             shard.filling = if mode == LoadMode::Replace { Filling::Load } else { Filling::Whole };
             // The shard may have seen a later time than the caller.
             let age_ns = age_ns.saturating_add(shard.now.ns - now_ns);
-            let is_debt = |saved| self.sampler.is_some_and(|it| load_debt(plan, it, saved));
-            let is_coverage = |saved| load_coverage(plan, saved, Some(mode));
-            for saved in run.iter().filter(|saved| !is_debt(saved) && !is_coverage(saved)) {
-                load.add(&mut shard, saved, age_ns);
+            for saved in run {
+                if !load_limit_record(plan, self.sampler, saved, Some(mode)) {
+                    load.add(&mut shard, saved, age_ns);
+                }
             }
             load.counts.dropped += shard.shed;
         }
@@ -148,6 +156,12 @@ impl<'l> Saver<'l> {
     /// Notes that a load may have missed buckets, so that reports vouch for no earlier usage.
     pub fn note_incomplete(&self) {
         self.plan.rules().iter().for_each(|rule| rule.coverage().end());
+    }
+
+    /// Notes that checks may have passed uncounted since the Unix time `stored_ns`, when the loaded usage was last
+    /// stored. Reports still vouch for the periods that had ended by then.
+    pub fn note_interruption(&self, stored_ns: u64) {
+        self.plan.rules().iter().for_each(|rule| rule.interrupt_coverage(stored_ns));
     }
 
     /// Gives the rules that a reload has brought back their retired buckets. Returns the replicated
@@ -256,11 +270,13 @@ struct BucketLoad {
     counts: LoadCounts,
     /// Whether the last bucket had another quota. Its remembered usage directly follows it.
     is_converted: bool,
+    /// See [`Saver::after_reboot`].
+    downtime_ns: u64,
 }
 
 impl BucketLoad {
     fn new(mode: LoadMode) -> Self {
-        Self { mode, counts: LoadCounts::default(), is_converted: false }
+        Self { mode, counts: LoadCounts::default(), is_converted: false, downtime_ns: 0 }
     }
 
     fn add(&mut self, shard: &mut LockedShard<'_>, saved: &SavedBucket, age_ns: u64) {
@@ -283,15 +299,15 @@ impl BucketLoad {
             shard.set_plan(id);
             id
         };
-        self.is_converted = has_other_quota(shard.parameters_of(id), &saved.usage, shard.now);
-        self.counts.converted += u64::from(self.is_converted);
-        if self.is_converted
-            && let SavedUsage::Window { units, .. } = saved.usage
-            && units != [0; 3]
-            && rule.has_calendar()
-        {
-            rule.coverage().note_moved(id.hash, shard.now.unix_ns.saturating_sub(age_ns));
-        }
+        let window = shard.parameters_of(id).and_then(Parameters::window);
+        let usage = window.and_then(|it| it.with_own_length(&saved.usage));
+        let corrected = usage.map(|usage| SavedBucket { usage, ..*saved });
+        let saved = corrected.as_ref().unwrap_or(saved);
+        let known_age_ns = age_ns.saturating_sub(self.downtime_ns);
+        // The downtime is too long if the clock was behind before it. A period still ends when its name says.
+        let by_name_ns = window.and_then(|it| it.age_by_name(&saved.usage, shard.now));
+        let age_ns = by_name_ns.unwrap_or(age_ns).clamp(known_age_ns, age_ns);
+        self.note_conversion(shard, rule, id, &saved.usage, age_ns);
         let terms = saved.terms.filter(|terms| rule.is_carried() && terms.make_a_bucket());
         let is_loaded = shard.with(id, |shard, bucket| {
             let own = bucket.terms();
@@ -303,6 +319,45 @@ impl BucketLoad {
             !has_no_room && load(shard, bucket, (&saved.usage, age_ns), mode)
         });
         self.counts.dropped += u64::from(!is_loaded);
+        if self.downtime_ns > 0 {
+            self.keep_outlived(shard, id, &saved.usage, known_age_ns);
+        }
+    }
+
+    /// Notes whether the bucket `id` was `saved` under another quota, and so lacks the usage of other periods.
+    fn note_conversion(
+        &mut self,
+        shard: &LockedShard<'_>,
+        rule: &Rule,
+        id: BucketId,
+        saved: &SavedUsage,
+        age_ns: u64,
+    ) {
+        self.is_converted = has_other_quota(shard.parameters_of(id), saved, shard.now);
+        self.counts.converted += u64::from(self.is_converted);
+        if self.is_converted
+            && let SavedUsage::Window { units, .. } = *saved
+            && units != [0; 3]
+            && rule.has_calendar()
+        {
+            rule.coverage().note_moved(id.hash, shard.now.unix_ns.saturating_sub(age_ns));
+        }
+    }
+
+    /// Keeps a period that only the downtime has ended, in case the wall clock is wrong.
+    fn keep_outlived(
+        &mut self,
+        shard: &mut LockedShard<'_>,
+        id: BucketId,
+        saved: &SavedUsage,
+        known_age_ns: u64,
+    ) {
+        let Some(parameters) = shard.parameters_of(id) else { return };
+        if let Some(usage) = RememberedUsage::outlived(saved, known_age_ns, parameters, shard.now) {
+            shard.remember_outlived(id, usage);
+            // The journal must get it, because the next start takes the whole age for known.
+            self.counts.converted += 1;
+        }
     }
 }
 

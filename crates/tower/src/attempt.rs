@@ -1,15 +1,14 @@
-//! Follows a request that counts by its outcome, from its reservations to their commits.
+//! Follows a request that counts by its outcome, from its reservation to its commit.
 
 use std::sync::Arc;
 use std::thread;
 
 use client::internals::clock;
-use client::{Answer, RateLimitFields, Source};
+use client::{Answer, Source};
 use http::Response;
-use limiter::Request;
 use parking_lot::Mutex;
 
-use crate::backend::NoDecision;
+use crate::backend::Grant;
 use crate::local_failures::Guesser;
 use crate::outcome::{Ending, Outcome};
 use crate::reservation::{OpenReservation, ReservationTerms};
@@ -20,8 +19,7 @@ use crate::reservation::{OpenReservation, ReservationTerms};
 pub(crate) struct Attempt {
     terms: Arc<ReservationTerms>,
     pub(crate) tally: Tally,
-    /// One for each reading of the path that was allowed.
-    reservations: Vec<OpenReservation>,
+    reservation: Option<OpenReservation>,
     /// Whether the application has got the request, and the caller lacks some of the response.
     is_running: bool,
 }
@@ -34,6 +32,12 @@ pub(crate) struct Tally {
     report: Arc<Mutex<Report>>,
 }
 
+impl Tally {
+    pub(crate) fn has_reserved(&self, unit: &str) -> bool {
+        self.terms.outcome.reserved_units().any(|it| it == unit)
+    }
+}
+
 #[derive(Debug, Default)]
 struct Report {
     ending: Ending,
@@ -44,7 +48,7 @@ struct Report {
 impl Attempt {
     pub(crate) fn new(terms: Arc<ReservationTerms>) -> Self {
         let tally = Tally { terms: Arc::clone(&terms), report: Arc::default() };
-        Self { terms, tally, reservations: Vec::new(), is_running: false }
+        Self { terms, tally, reservation: None, is_running: false }
     }
 
     pub(crate) fn outcome(&self) -> &Outcome {
@@ -60,15 +64,9 @@ impl Attempt {
         is_covered
     }
 
-    /// Decides like a check, and keeps the reservation.
-    pub(crate) async fn reserve(
-        &mut self,
-        request: &Request<'_>,
-    ) -> Result<(Answer, RateLimitFields), NoDecision> {
-        let terms = &self.terms;
-        let (decided, grant) = terms.backend.reserve(request, terms.outcome.ttl).await?;
-        self.reservations.extend(grant.map(|it| OpenReservation::new(Arc::clone(terms), it)));
-        Ok(decided)
+    /// Keeps the request's reservation open until it ends.
+    pub(crate) fn hold(&mut self, grant: Grant) {
+        self.reservation = Some(OpenReservation::new(Arc::clone(&self.terms), grant));
     }
 
     /// Handles a request that the policy has allowed after the silence `source`. Returns its denial
@@ -93,7 +91,7 @@ impl Attempt {
             {
                 failures.add(clock::now_ns(), guesser);
             }
-        } else if self.tally.terms.outcome.is_error(response.status()) {
+        } else if response.status().is_server_error() {
             self.report(Ending::Error);
         }
         // Callers need not read the body of a redirect.
@@ -103,7 +101,7 @@ impl Attempt {
     /// Settles a request whose service or body has failed.
     pub(crate) fn abort(self) {
         if self.is_running {
-            self.report(Ending::Error);
+            self.report(self.outcome().ending_of_error());
         }
     }
 
@@ -111,7 +109,9 @@ impl Attempt {
     pub(crate) fn finish(mut self) {
         self.is_running = false;
         let ending = self.tally.report.lock().ending;
-        self.reservations.drain(..).for_each(|it| it.commit(ending));
+        if let Some(reservation) = self.reservation.take() {
+            reservation.commit(ending);
+        }
     }
 
     fn report(&self, ending: Ending) {
@@ -123,9 +123,15 @@ impl Attempt {
 impl Drop for Attempt {
     fn drop(&mut self) {
         if self.is_running {
-            self.report(if thread::panicking() { Ending::Error } else { Ending::Unfinished });
+            self.report(if thread::panicking() {
+                self.outcome().ending_of_error()
+            } else {
+                Ending::Unfinished
+            });
         }
         let ending = self.tally.report.lock().ending;
-        self.reservations.drain(..).for_each(|it| it.commit_from_drop(ending));
+        if let Some(reservation) = self.reservation.take() {
+            reservation.commit_from_drop(ending);
+        }
     }
 }

@@ -1,49 +1,77 @@
-//! Decides checks and reservations: in this process, as a cluster member, or at a node.
+//! Decides forwarded requests: in this process, as a cluster member, or at a node.
 
+use std::sync::{Arc, LazyLock};
+#[cfg(feature = "member")]
 use std::time::Duration;
 
-use client::internals::clock;
-use client::{Answer, Client, LocalLimiter, RateLimitFields, ReservationGuard, Source};
-use limiter::internals::ServiceLimit;
+use client::internals::{Forwarded, NodeRuling, clock};
+use client::{Answer, Client, LocalLimiter, ReservationGuard, Silence, Source, Status};
+use http::{HeaderMap, StatusCode};
 #[cfg(feature = "member")]
 use limiter::internals::SweepTimer;
-use limiter::{
-    Decision, Limiter, Op, Request, RequestError, ReservationId, ReserveOptions, Settled,
-    Settlement,
-};
+use limiter::internals::{CheckedReadings, ReserveAnswer, SlotAnswer, WantedReport};
+use limiter::{Limiter, RequestError, ReservationId, Reserved, Settled, Settlement};
+use parking_lot::RwLock;
 use wire::WriteError;
+use wire::forwarded::{HeaderList, MiddlewareRequest, Pair, RequestReader};
 
+use crate::response::{self, HeaderLines};
 use crate::warning::NodeWarnings;
 
-/// The size limit of both `RateLimit` headers. Proxies commonly allow 4 KiB for all headers.
-const HEADER_BYTES_MAX: usize = 2 * 1024;
 /// The longest wait of a member's deferred check, as on a node.
 #[cfg(feature = "member")]
 pub(crate) const MAX_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// What decides the checks of a layer.
+/// A limiter in this process has no file, and so reads a request like a node without `[request]`.
+static READER: LazyLock<(RequestReader, Arc<HeaderList>)> = LazyLock::new(Default::default);
+
+/// What decides the requests of a layer.
 #[derive(Debug)]
 pub(crate) enum LimitBackend {
     InProcess(LocalLimiter),
     /// The duration bounds the wait of a deferred check.
     #[cfg(feature = "member")]
     Member(member::Member, Duration, SweepTimer),
-    Node(Client, NodeWarnings),
+    Node(RemoteNode),
 }
 
-/// Why a request has no decision. It does not pass, and nothing was spent.
+#[derive(Debug)]
+pub(crate) struct RemoteNode {
+    pub(crate) client: Client,
+    pub(crate) warnings: NodeWarnings,
+    /// The headers that the node reads, once it has named them.
+    header_list: RwLock<Option<Arc<HeaderList>>>,
+}
+
+/// What to do with a request.
+#[derive(Debug)]
+pub(crate) struct Ruling {
+    pub(crate) answer: Answer,
+    /// That of a denial.
+    pub(crate) status: StatusCode,
+    pub(crate) lines: HeaderLines,
+    pub(crate) report: WantedReport,
+    pub(crate) grant: Option<Grant>,
+}
+
+/// Why a request has no decision. Nothing was spent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum NoDecision {
-    /// The caller sent a key or path that is too long.
+    /// The request does not fit in a frame.
     TooLarge,
-    /// The caller sent a path with a segment `.` or `..`.
-    DotSegment,
-    /// The key header has two different keys.
-    AmbiguousKey,
+    /// The limiter cannot tell which buckets the request belongs to, for this reason.
+    Ambiguous(String),
     /// The limiter does not answer, and the policy is to deny or the client is overloaded.
     Unavailable,
     /// The application built an invalid check, or the node is incompatible.
     Misconfigured(String),
+}
+
+/// The result of a backend that may leave a request to the client's policy.
+#[expect(clippy::large_enum_variant, reason = "it is used at once, and a box would allocate")]
+pub(crate) enum Verdict<'b> {
+    Ruled(Ruling),
+    Silent(&'b Client, Silence),
 }
 
 /// A reservation that a backend has granted.
@@ -55,111 +83,81 @@ pub(crate) struct Grant {
     pub(crate) guard: Option<ReservationGuard>,
 }
 
+impl Ruling {
+    /// The ruling of a client's policy, or of the layer's own count.
+    pub(crate) fn without_node(answer: Answer) -> Self {
+        let status = StatusCode::TOO_MANY_REQUESTS;
+        Self { answer, status, lines: Vec::new(), report: WantedReport::default(), grant: None }
+    }
+}
+
 impl LimitBackend {
-    /// Returns the readings of a path that must be checked. If one meets all limits of the other, it
-    /// is the only one, so that each limit counts the request once. An unanswered peek
-    /// sheds no reading.
-    pub(crate) async fn choose_readings<'r>(
+    /// Gives `request` those of `headers` that the limiter reads, and decides it.
+    pub(crate) async fn decide<'r>(
         &self,
-        [first, second]: [Request<'r>; 2],
-    ) -> Result<Vec<Request<'r>>, NoDecision> {
-        Ok(match self.peek(&first).await?.zip(self.peek(&second).await?) {
-            Some((one, other)) if !meets_all_of(&one, &other) => {
-                if meets_all_of(&other, &one) {
-                    vec![second]
-                } else {
-                    vec![first, second]
-                }
+        request: &mut MiddlewareRequest<'r>,
+        headers: &'r HeaderMap,
+    ) -> Result<Verdict<'_>, NoDecision> {
+        let (limiter, now_ns, may_defer) = match self {
+            Self::Node(node) => return node.decide(request, headers).await,
+            Self::InProcess(local) => (local.limiter(), local.now_ns(), false),
+            #[cfg(feature = "member")]
+            Self::Member(member, ..) if !member.has_started() => {
+                return Err(NoDecision::Unavailable);
             }
-            None => vec![first, second],
-            Some(_) => vec![first],
-        })
-    }
-
-    /// Returns `None` without a node's answer. A caller must not shed a reading by its length.
-    async fn peek(&self, request: &Request<'_>) -> Result<Option<Answer>, NoDecision> {
-        let peek = request.clone().with_op(Op::Peek);
-        let answer = match self {
-            Self::Node(client, _) => client.peek(&peek).await.map_err(NoDecision::from),
-            _ => self.decide(&peek).await.map(|(answer, _)| answer),
+            #[cfg(feature = "member")]
+            Self::Member(member, max_wait, timer) => {
+                let now_ns = (member.clock().now_ns)();
+                timer.sweep(member.limiter(), now_ns);
+                (member.limiter(), now_ns, member.may_defer(member.wait_needed().min(*max_wait)))
+            }
         };
-        match answer {
-            Err(NoDecision::TooLarge) => Err(NoDecision::TooLarge),
-            answer => Ok(answer.ok().filter(|it| it.source == Source::Node)),
-        }
+        let (reader, list) = &*READER;
+        request.validate()?;
+        request.headers = lines_of(headers, Some(list));
+        let readings = reader.read_middleware(request);
+        let CheckedReadings { answer, quotas, report, .. } = limiter
+            .reserve_readings(now_ns, &readings, request.mode.reserving(), may_defer)
+            .map_err(|fault| NoDecision::Ambiguous(fault.to_string()))?;
+        self.flush_if_wanted();
+        let (reserved, now_ns) = match answer {
+            SlotAnswer::Checked(limiter::Answer::Decided(it)) => ((it, None), now_ns),
+            SlotAnswer::Reserved(ReserveAnswer::Decided(Reserved {
+                decision,
+                reservation,
+                ..
+            })) => ((decision, reservation), now_ns),
+            #[cfg(feature = "member")]
+            deferred if let Self::Member(member, max_wait, _) = self => {
+                let wait = member.wait_needed().min(*max_wait);
+                let decided = Box::pin(await_peers(member, deferred, wait)).await;
+                (decided, (member.clock().now_ns)())
+            }
+            _ => unreachable!("only a member defers"),
+        };
+        let (decision, reservation) = reserved;
+        let answer = Answer::from_decision(Source::Node, &decision, clock::wall());
+        let limits = limiter.read_quotas(now_ns, quotas, &decision);
+        Ok(Verdict::Ruled(Ruling {
+            lines: response::lines_of(&answer, &decision.verdict, &limits),
+            report,
+            grant: reservation.map(|it| Grant { id: it.id, ttl_ns: it.ttl.to_ns(), guard: None }),
+            ..Ruling::without_node(answer)
+        }))
     }
 
-    /// Returns the answer, and the values of the `RateLimit` headers.
-    pub(crate) async fn decide(
-        &self,
-        request: &Request<'_>,
-    ) -> Result<(Answer, RateLimitFields), NoDecision> {
-        let mut limits = Vec::new();
+    /// The headers that the limiter reads, unless its node has not named them yet.
+    pub(crate) fn header_list(&self) -> Option<Arc<HeaderList>> {
         match self {
-            Self::InProcess(local) => {
-                match local.limiter().check_with_limits(
-                    local.now_ns(),
-                    request,
-                    false,
-                    &mut limits,
-                )? {
-                    limiter::Answer::Decided(decision) => Ok(describe(&decision, &limits)),
-                    limiter::Answer::Held(_) => unreachable!("the check may not be deferred"),
-                }
-            }
-            #[cfg(feature = "member")]
-            Self::Member(member, max_wait, timer) => {
-                let max_wait = member.wait_needed().min(*max_wait);
-                let decision = member.acquire_with_limits(request, max_wait, &mut limits).await?;
-                maintain_member(member, timer);
-                Ok(describe(&decision, &limits))
-            }
-            Self::Node(client, warnings) => {
-                apply_policy(client, warnings, request, client.check_with_headers(request).await)
-            }
+            Self::Node(node) => node.header_list.read().clone(),
+            _ => Some(Arc::clone(&READER.1)),
         }
-    }
-
-    /// Like [`Self::decide`], but reserves. A denial and a policy's answer have no grant.
-    pub(crate) async fn reserve(
-        &self,
-        request: &Request<'_>,
-        ttl: Option<Duration>,
-    ) -> Result<((Answer, RateLimitFields), Option<Grant>), NoDecision> {
-        let options = ReserveOptions::default().with_ttl(ttl);
-        let (limiter, now_ns, reserved): (&Limiter, _, _) = match self {
-            Self::InProcess(local) => {
-                let now_ns = local.now_ns();
-                let limiter = local.limiter();
-                (limiter, now_ns, limiter.reserve(now_ns, std::slice::from_ref(request), &options)?)
-            }
-            #[cfg(feature = "member")]
-            Self::Member(member, max_wait, timer) => {
-                let max_wait = member.wait_needed().min(*max_wait);
-                let reserved = member.reserve(request, &options, max_wait).await?;
-                (member.limiter(), maintain_member(member, timer), reserved)
-            }
-            Self::Node(client, warnings) => {
-                let (result, guard) = match client.reserve_with_headers(request, &options).await {
-                    Ok((answer, fields, guard)) => (Ok((answer, fields)), guard),
-                    Err(error) => (Err(error), None),
-                };
-                let grant = guard.and_then(|it| {
-                    Some(Grant { id: it.id()?, ttl_ns: clock::to_ns(it.ttl()?), guard: Some(it) })
-                });
-                return Ok((apply_policy(client, warnings, request, result)?, grant));
-            }
-        };
-        let limits = limiter.service_limits(now_ns, request, &reserved.decision);
-        let grant =
-            reserved.reservation.map(|it| Grant { id: it.id, ttl_ns: it.ttl.to_ns(), guard: None });
-        Ok((describe(&reserved.decision, &limits), grant))
     }
 
     /// Repeats the time to live of a reservation. Returns `None` without a node's answer.
     pub(crate) async fn renew(&self, id: ReservationId) -> Option<Settled> {
         match self {
-            Self::Node(client, _) => client.renew(id, None).await.ok(),
+            Self::Node(node) => node.client.renew(id, None).await.ok(),
             _ => Some(self.settle_in_process(id, &Settlement::Renew(None))),
         }
     }
@@ -170,67 +168,119 @@ impl LimitBackend {
         id: ReservationId,
         settlement: &Settlement<'_>,
     ) -> Settled {
-        let settled = match self {
-            Self::InProcess(local) => local.settle_reservation(id, settlement),
-            #[cfg(feature = "member")]
-            Self::Member(member, ..) => {
-                member.settle_reservation_at((member.clock().now_ns)(), id, settlement)
-            }
-            Self::Node(..) => unreachable!("a node's grant has a guard"),
-        };
+        let (limiter, now_ns) = self.limiter().expect("a node's grant has a guard");
+        let settled = limiter.settle_reservation(now_ns, id, settlement);
+        self.flush_if_wanted();
         settled.expect("the reserve has had the same unit")
     }
 
-    /// Returns the limiter, if it is in this process.
-    pub(crate) fn limiter(&self) -> Option<&Limiter> {
+    /// Returns the limiter and its time, if it is in this process.
+    pub(crate) fn limiter(&self) -> Option<(&Limiter, u64)> {
         match self {
-            Self::InProcess(local) => Some(local.limiter()),
+            Self::InProcess(local) => Some((local.limiter(), local.now_ns())),
             #[cfg(feature = "member")]
-            Self::Member(member, ..) => Some(member.limiter()),
-            Self::Node(..) => None,
+            Self::Member(member, ..) => Some((member.limiter(), (member.clock().now_ns)())),
+            Self::Node(_) => None,
+        }
+    }
+
+    /// Lets a member tell its peers early, after each use of its limiter.
+    #[cfg_attr(
+        not(feature = "member"),
+        expect(clippy::unused_self, reason = "only a member flushes")
+    )]
+    pub(crate) fn flush_if_wanted(&self) {
+        #[cfg(feature = "member")]
+        if let Self::Member(member, ..) = self {
+            member.flush_if_wanted();
         }
     }
 }
 
-/// Passes on a node's answer. After a silence or a refused credential, it warns and follows the policy.
-fn apply_policy(
-    client: &Client,
-    warnings: &NodeWarnings,
-    request: &Request<'_>,
-    result: Result<(Answer, RateLimitFields), client::Error>,
-) -> Result<(Answer, RateLimitFields), NoDecision> {
-    let (answer, fields) = match result {
-        Ok(decided) => {
-            let Source::Fallback(cause) = decided.0.source else { return Ok(decided) };
-            warnings.handle_silence(clock::now_ns(), cause);
-            decided
+impl RemoteNode {
+    pub(crate) fn new(client: Client) -> Self {
+        Self { client, warnings: NodeWarnings::default(), header_list: RwLock::new(None) }
+    }
+
+    async fn decide<'r>(
+        &self,
+        request: &mut MiddlewareRequest<'r>,
+        headers: &'r HeaderMap,
+    ) -> Result<Verdict<'_>, NoDecision> {
+        let mut list = self.header_list.read().clone();
+        let forwarded = loop {
+            request.list_id = list.as_ref().map_or(0, |it| it.id());
+            request.headers = lines_of(headers, list.as_deref());
+            match self.client.forward(request).await {
+                Err(client::Error::Refused(Status::OTHER_HEADERS)) if list.is_some() => list = None,
+                forwarded => break forwarded,
+            }
+        };
+        let silence = match forwarded {
+            Ok(Forwarded::Ruled(ruling, guard)) => return self.adopt(*ruling, guard),
+            Ok(Forwarded::Overloaded(silence)) => {
+                self.warnings.handle_silence(clock::now_ns(), silence);
+                return Err(NoDecision::Unavailable);
+            }
+            Ok(Forwarded::Silent(silence)) => {
+                self.warnings.handle_silence(clock::now_ns(), silence);
+                silence
+            }
+            Err(client::Error::Refused(Status::UnsupportedOp)) => {
+                self.warnings.handle_old_node(clock::now_ns());
+                client::internals::REFUSED
+            }
+            Err(error) => {
+                self.warnings.handle_refusal(clock::now_ns(), error.refusal().ok_or(error)?);
+                client::internals::REFUSED
+            }
+        };
+        Ok(Verdict::Silent(&self.client, silence))
+    }
+
+    fn adopt(
+        &self,
+        ruling: NodeRuling,
+        guard: Option<ReservationGuard>,
+    ) -> Result<Verdict<'_>, NoDecision> {
+        let NodeRuling { answer, status, detail, lines, report, header_list, .. } = ruling;
+        if let Some(list) = header_list {
+            *self.header_list.write() = Some(Arc::new(list));
         }
-        Err(error) => {
-            warnings.handle_refusal(clock::now_ns(), error.refusal().ok_or(error)?);
-            (client.answer_by_policy(request)?, RateLimitFields::default())
+        let status = StatusCode::from_u16(status).unwrap_or(StatusCode::TOO_MANY_REQUESTS);
+        if status == StatusCode::BAD_REQUEST {
+            return Err(NoDecision::Ambiguous(detail));
         }
-    };
-    // Only `OnSilence::Closed` and an overload deny without consulting a limit.
-    let is_closed = !answer.allowed && answer.reason.is_none();
-    if is_closed { Err(NoDecision::Unavailable) } else { Ok((answer, fields)) }
+        let grant = guard.and_then(|it| {
+            Some(Grant { id: it.id()?, ttl_ns: clock::to_ns(it.ttl()?), guard: Some(it) })
+        });
+        let lines = response::parse_lines(lines);
+        Ok(Verdict::Ruled(Ruling { answer, status, lines, report, grant }))
+    }
 }
 
-/// Sweeps if that is due, and returns the member's time.
+/// The lines of the `headers` that are in `list`, or of all.
+pub(crate) fn lines_of<'r>(headers: &'r HeaderMap, list: Option<&HeaderList>) -> Vec<Pair<'r>> {
+    let lines = headers.iter().map(|(name, value)| (name.as_str().as_bytes(), value.as_bytes()));
+    lines.filter(|(name, _)| list.is_none_or(|it| it.contains(name))).collect()
+}
+
 #[cfg(feature = "member")]
-fn maintain_member(member: &member::Member, timer: &SweepTimer) -> u64 {
-    let now_ns = (member.clock().now_ns)();
-    timer.sweep(member.limiter(), now_ns);
-    now_ns
-}
-
-fn meets_all_of(one: &Answer, other: &Answer) -> bool {
-    let meets = |name: &String| one.details.iter().any(|it| it.limit_name == *name);
-    !other.details_cut && other.details.iter().all(|it| meets(&it.limit_name))
-}
-
-fn describe(decision: &Decision<'_>, limits: &[ServiceLimit<'_>]) -> (Answer, RateLimitFields) {
-    let answer = Answer::from_decision(Source::Node, decision, clock::wall());
-    (answer, RateLimitFields::of(&decision.verdict, limits, HEADER_BYTES_MAX))
+async fn await_peers<'m>(
+    member: &'m member::Member,
+    deferred: SlotAnswer<'m>,
+    wait: Duration,
+) -> (limiter::Decision<'m>, Option<limiter::Reservation>) {
+    match deferred {
+        SlotAnswer::Checked(limiter::Answer::Held(ticket)) => {
+            (member.await_decision(ticket, wait).await, None)
+        }
+        SlotAnswer::Reserved(ReserveAnswer::Deferred(ticket)) => {
+            let reserved = member.await_reserve(ticket, wait).await;
+            (reserved.decision, reserved.reservation)
+        }
+        _ => unreachable!("a decided request does not wait"),
+    }
 }
 
 impl From<RequestError> for NoDecision {
@@ -248,16 +298,6 @@ impl From<client::Error> for NoDecision {
             client::Error::Request(error) => error.into(),
             client::Error::Unwritable(WriteError::TooLong) => Self::TooLarge,
             _ => Self::Misconfigured(error.to_string()),
-        }
-    }
-}
-
-#[cfg(feature = "member")]
-impl From<member::CheckError> for NoDecision {
-    fn from(error: member::CheckError) -> Self {
-        match error {
-            member::CheckError::Request(error) => error.into(),
-            _ => Self::Unavailable,
         }
     }
 }

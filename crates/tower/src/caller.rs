@@ -8,14 +8,12 @@ use http::request::Parts;
 use http::{HeaderName, HeaderValue};
 use limiter::Network;
 use limiter::internals::{UNIX_PEER_PREFIX, caller_network, forwarded_addresses};
-use wire::forwarded::header_key;
+use wire::forwarded::middleware_key;
 
 /// One customer usually has a whole network of this size, so its addresses share a key.
 const IPV6_PREFIX: u8 = 64;
 
 const FORWARDED_FOR: &str = "x-forwarded-for";
-/// Proxies spread these lists over several lines, so honest callers repeat them. The first counts.
-const LIST_HEADERS: [&str; 2] = ["forwarded", FORWARDED_FOR];
 
 /// Where a request's key comes from.
 #[derive(Clone)]
@@ -28,15 +26,14 @@ pub(crate) enum CallerKey {
 type KeyFunction = dyn Fn(&Parts) -> Option<Vec<u8>> + Send + Sync;
 
 impl CallerKey {
-    /// Returns the key, which is empty for an anonymous caller. Returns `None` if an application
-    /// could read two keys from the header, and so might serve another than the one that is counted.
-    pub(crate) fn key(&self, request: &Parts, address: Option<CallerAddress>) -> Option<Vec<u8>> {
+    /// Returns the key, which is empty if the request or the options have none. Returns `None` if an
+    /// application could read two keys from the header, and so might serve another than the counted one.
+    pub(crate) fn key(&self, request: &Parts) -> Option<Vec<u8>> {
         match self {
-            Self::Address => Some(address.map(CallerAddress::to_key).unwrap_or_default()),
+            Self::Address => Some(Vec::new()),
             Self::Header(name) => {
-                let lines_max = if LIST_HEADERS.contains(&name.as_str()) { 1 } else { usize::MAX };
-                let lines = request.headers.get_all(name).into_iter().take(lines_max);
-                header_key(name.as_str(), lines.map(HeaderValue::as_bytes)).ok().map(Vec::from)
+                let lines = request.headers.get_all(name).into_iter().map(HeaderValue::as_bytes);
+                middleware_key(name.as_str(), lines).ok().map(Vec::from)
             }
             Self::Function(function) => Some(function(request).unwrap_or_default()),
         }
@@ -54,11 +51,11 @@ impl fmt::Debug for CallerKey {
 }
 
 /// Where a request comes from.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CallerAddress {
     /// The peer, or the caller that a trusted proxy has named.
     Known(IpAddr),
-    /// The caller that a peer on a unix socket has named. It must get no exemption.
+    /// The caller that a local proxy has named. It must get no exemption.
     Claimed(IpAddr),
 }
 
@@ -111,15 +108,23 @@ pub(crate) fn client_address(
     request: &Parts,
     proxies: Option<&TrustedProxies>,
 ) -> Result<Option<CallerAddress>, UnknownPeer> {
-    if let Some(peer) = peer::<SocketAddr>(request) {
-        let peer = peer.ip().to_canonical();
-        let address = proxies.map_or(peer, |proxies| proxies.follow(request, peer));
-        return Ok(Some(CallerAddress::Known(address)));
-    }
-    peer::<tokio::net::unix::SocketAddr>(request).ok_or(UnknownPeer)?;
-    let default = HeaderName::from_static(FORWARDED_FOR);
+    let default = const { HeaderName::from_static(FORWARDED_FOR) };
     let header = proxies.map_or(&default, |proxies| &proxies.header);
-    Ok(senders(request, header).next().flatten().map(CallerAddress::Claimed))
+    let named = || senders(request, header).next().flatten();
+    let Some(peer) = peer::<SocketAddr>(request) else {
+        peer::<tokio::net::unix::SocketAddr>(request).ok_or(UnknownPeer)?;
+        return Ok(named().map(CallerAddress::Claimed));
+    };
+    let peer = peer.ip().to_canonical();
+    Ok(Some(match proxies {
+        Some(proxies) => CallerAddress::Known(proxies.follow(request, peer)),
+        None if peer.is_loopback()
+            && let Some(named) = named().filter(|it| *it != peer) =>
+        {
+            CallerAddress::Claimed(named)
+        }
+        None => CallerAddress::Known(peer),
+    }))
 }
 
 /// The entries of a forwarding header, the nearest first.

@@ -1,14 +1,15 @@
-//! The check that stands for one HTTP request.
+//! What the layer's options add to a request, and the record that carries both to the limiter.
 
+use http::header::HOST;
 use http::request::Parts;
-use http::{Method, Uri};
+use http::{HeaderValue, Method, Uri};
 use limiter::Request;
-use limiter::internals::{DEFAULT_UNIT, NO_KEY};
-
-use crate::caller::CallerAddress;
+use limiter::internals::DEFAULT_UNIT;
+use wire::forwarded::{MiddlewareRequest, Mode};
 
 /// The check for one HTTP request. [`RateLimitLayer::adjust`](crate::RateLimitLayer::adjust) can
-/// change it.
+/// change it. A changed value beats the one that the node would read from the request.
+/// An unchanged address does not, so use [`key_with`](crate::RateLimitLayer::key_with) to force that key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct HttpCheck {
@@ -28,89 +29,59 @@ pub struct HttpCheck {
 }
 
 impl HttpCheck {
-    pub(crate) fn new(request: &Parts, key: Vec<u8>, address: Option<CallerAddress>) -> Self {
-        let ip = address.map(|address| ("ip".to_owned(), address.to_attribute()));
+    /// A check that adds only `key`, unless that is empty too.
+    pub(crate) fn adding(key: Vec<u8>) -> Self {
         Self {
             key,
-            endpoint: endpoint(request, original_uri(request).path().as_bytes()),
-            attributes: ip.into_iter().collect(),
+            endpoint: Vec::new(),
+            attributes: Vec::new(),
             cost: 1,
             other_costs: Vec::new(),
             is_skipped: false,
         }
     }
 
-    /// Returns this check with the path as a file server reads it, if that differs. An endpoint that
-    /// the application has chosen has no other reading.
-    pub(crate) fn decoded_reading(&self, request: &Parts) -> Option<Self> {
-        let path = original_uri(request).path();
-        let decoded = decode_reserved(path)?;
-        (self.endpoint == endpoint(request, path.as_bytes()))
-            .then(|| Self { endpoint: endpoint(request, &decoded), ..self.clone() })
-    }
-
-    /// Returns this check with a cost of one in each of `units`. If an outer layer has paid the usual
-    /// costs, they are left out.
-    pub(crate) fn to_estimate<'u>(
-        &self,
-        units: impl Iterator<Item = &'u str>,
-        is_paid: bool,
-    ) -> Self {
-        let mut estimate = self.clone();
-        if is_paid {
-            estimate.cost = 0;
-            estimate.other_costs.clear();
-        }
-        for unit in units {
-            estimate.other_costs.retain(|(other, _)| other != unit);
-            estimate.other_costs.push((unit.to_owned(), 1));
-        }
-        estimate
-    }
-
-    /// Returns `None` if there are too many attributes or costs.
-    pub(crate) fn to_request(&self) -> Option<Request<'_>> {
-        let key = if self.key.is_empty() { NO_KEY } else { &self.key };
-        let mut request = Request::check(&self.endpoint, key).with_details(true);
+    /// Returns the record for `request`, without its headers. It costs one more in each of the
+    /// `reserved_units`. Returns `None` if there are too many attributes or costs.
+    pub(crate) fn to_record<'r>(
+        &'r self,
+        request: &'r Parts,
+        address: &'r [u8],
+        reserved_units: &[&'r str],
+    ) -> Option<MiddlewareRequest<'r>> {
+        let mut added = Request::check(&self.endpoint, &self.key).with_details(true);
         for (name, value) in &self.attributes {
-            request.attributes.try_push((name.as_bytes(), value)).ok()?;
+            added.attributes.try_push((name.as_bytes(), value)).ok()?;
         }
         let other_costs = self.other_costs.iter().map(|(unit, cost)| (unit.as_str(), *cost));
-        for (unit, cost) in other_costs.chain([(DEFAULT_UNIT, self.cost)]) {
-            request.costs.try_push((unit.as_bytes(), cost)).ok()?;
+        let other_costs = other_costs.filter(|(unit, _)| !reserved_units.contains(unit));
+        let reserved = reserved_units.iter().map(|unit| (*unit, 1));
+        for (unit, cost) in other_costs.chain(reserved).chain([(DEFAULT_UNIT, self.cost)]) {
+            added.costs.try_push((unit.as_bytes(), cost)).ok()?;
         }
-        Some(request)
+        let uri = original_uri(request);
+        let authority = uri.authority().map(|it| it.as_str().as_bytes());
+        let host = authority.or_else(|| request.headers.get(HOST).map(HeaderValue::as_bytes));
+        Some(MiddlewareRequest {
+            added,
+            mode: Mode::Check,
+            list_id: 0,
+            method: request.method.as_str().as_bytes(),
+            target: uri.path_and_query().map_or("/", |it| it.as_str()).as_bytes(),
+            address,
+            host: host.unwrap_or_default(),
+            key_header: b"",
+            notes: Vec::new(),
+            headers: Vec::new(),
+        })
     }
 }
 
-/// Whether the path has a segment `.` or `..`. Routers match those literally, and file servers
-/// resolve them. Under either reading, some path would escape its limit.
-pub(crate) fn has_dot_segment(request: &Parts) -> bool {
-    const SPELLINGS: [&[u8]; 6] = [b".", b"..", b"%2e", b".%2e", b"%2e.", b"%2e%2e"];
-    let path = original_uri(request).path();
-    let decoded = decode_reserved(path);
-    let mut segments = decoded.as_deref().unwrap_or(path.as_bytes()).split(|byte| *byte == b'/');
-    segments.any(|segment| SPELLINGS.iter().any(|dots| segment.eq_ignore_ascii_case(dots)))
-}
-
-fn endpoint(request: &Parts, path: &[u8]) -> Vec<u8> {
+/// The endpoint that the application's function sees, and that counts while no node answers.
+pub(crate) fn usual_endpoint(request: &Parts) -> Vec<u8> {
     let method = if request.method == Method::HEAD { "GET" } else { request.method.as_str() };
-    [method.as_bytes(), b" ", &wire::path::normal(path)].concat()
-}
-
-/// Decodes the reserved characters that a path may also have unescaped, if it has any escaped.
-fn decode_reserved(path: &str) -> Option<Vec<u8>> {
-    const RESERVED: &[u8] = b"!$&'()*+,/:;=@[]";
-    let (first, rest) = path.split_once('%')?;
-    let mut decoded = first.as_bytes().to_vec();
-    for piece in rest.split('%') {
-        let byte = piece.get(..2).and_then(|digits| u8::from_str_radix(digits, 16).ok());
-        match byte.filter(|byte| RESERVED.contains(byte)) {
-            Some(byte) => decoded.extend([byte].iter().chain(&piece.as_bytes()[2..])),
-            None => decoded.extend(b"%".iter().chain(piece.as_bytes())),
-        }
-    }
-    (decoded.len() < path.len()).then_some(decoded)
+    let path = wire::path::normal(original_uri(request).path().as_bytes());
+    [method.as_bytes(), b" ", &path].concat()
 }
 
 /// The URI that the client sent. A nested router of axum strips its prefix from the request's.

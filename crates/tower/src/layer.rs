@@ -1,28 +1,25 @@
-//! The layer: what decides, and how a request becomes a check.
+//! The layer and its options.
 
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
+#[cfg(feature = "member")]
 use std::time::Duration;
 
-use client::{Addresses, AddressesError, Answer, Client, LocalLimiter, Options, RateLimitFields};
+use client::{Addresses, AddressesError, Answer, Client, LocalLimiter, Options};
 use http::request::Parts;
 use http::{HeaderName, Response};
-use limiter::{Limiter, Network, Plan, Quota, Request};
+use limiter::{Limiter, Network, Plan, Quota};
 use tower_layer::Layer;
 
-use crate::attempt::Attempt;
-use crate::backend::{LimitBackend, NoDecision};
-use crate::caller::{CallerAddress, CallerKey, TrustedProxies, UnknownPeer, client_address};
-use crate::check::{HttpCheck, has_dot_segment};
+use crate::backend::{LimitBackend, RemoteNode, Ruling};
+use crate::caller::{CallerKey, TrustedProxies};
+use crate::check::HttpCheck;
 use crate::cors::PreflightMemory;
-use crate::local_failures::Guesser;
-use crate::passage::Passage;
 use crate::response;
 use crate::service::RateLimit;
-use crate::warning::NodeWarnings;
 
-/// Limits the requests to a service. It answers a denied request with 429 and
+/// Limits the requests to a service. It answers a denied request with 429, or the limit's `status`, and
 /// `application/problem+json`, and adds rate limit headers to every response.
 ///
 /// Clones count together, so one layer can cover several routers.
@@ -30,9 +27,9 @@ use crate::warning::NodeWarnings;
 pub struct RateLimitLayer {
     pub(crate) backend: Arc<LimitBackend>,
     pub(crate) preflights: Arc<PreflightMemory>,
-    key: CallerKey,
-    proxies: Option<TrustedProxies>,
-    adjust: Option<Arc<AdjustFunction>>,
+    pub(crate) key: CallerKey,
+    pub(crate) proxies: Option<TrustedProxies>,
+    pub(crate) adjust: Option<Arc<AdjustFunction>>,
     on_denied: Option<Arc<DenialFunction>>,
     pub(crate) has_headers: bool,
 }
@@ -109,14 +106,14 @@ impl RateLimitLayer {
     /// `Local` passes them or answers 429. The same holds after a [refusal](client::Refusal) of
     /// credentials.
     pub fn from_client(client: Client) -> Self {
-        Self::from_backend(LimitBackend::Node(client, NodeWarnings::default()))
+        Self::from_backend(LimitBackend::Node(RemoteNode::new(client)))
     }
 
     /// Returns how many checks the client's policy has decided after a [refusal](client::Refusal)
     /// of credentials. Clones of the layer count together.
     pub fn credential_errors(&self) -> u64 {
         match &*self.backend {
-            LimitBackend::Node(_, warnings) => warnings.refusals(),
+            LimitBackend::Node(node) => node.warnings.refusals(),
             _ => 0,
         }
     }
@@ -125,7 +122,7 @@ impl RateLimitLayer {
     /// together.
     pub fn fallbacks(&self) -> u64 {
         match &*self.backend {
-            LimitBackend::Node(_, warnings) => warnings.fallbacks(),
+            LimitBackend::Node(node) => node.warnings.fallbacks(),
             _ => 0,
         }
     }
@@ -145,13 +142,13 @@ impl RateLimitLayer {
 
 /// # The check
 ///
-/// By default, the key is the client's address, or its /64 network for IPv6. The server must then
-/// put its peer's `SocketAddr` or axum's `ConnectInfo` in the request's extensions, or the layer
-/// answers 500. So must it for [`Self::trust_proxies`]. With another key and no address, the check
-/// lacks the attribute `ip`. A caller without a key counts under its address.
+/// By default, the key comes from `[request]` in the node's file, or else is the client's address, or
+/// its /64 network for IPv6. Whatever the key, the server must put its peer's `SocketAddr` or axum's
+/// `ConnectInfo` in the request's extensions, or the layer answers 500.
 ///
-/// On a unix socket, the extension is a [`tokio::net::unix::SocketAddr`]. The last entry of
-/// `X-Forwarded-For`, or of the header of [`Self::trust_proxies`], then selects the bucket.
+/// On a unix socket, the extension is a [`tokio::net::unix::SocketAddr`]. Such a peer is a local proxy,
+/// and without [`Self::trust_proxies`], so is one on loopback. The last entry of `X-Forwarded-For`, or
+/// of that method's header, then selects the bucket.
 impl RateLimitLayer {
     /// Takes the key from the header `name` as a gateway does, so `Bearer KEY` in `Authorization`
     /// is `KEY`. A request with two different keys gets 400, except that the first line of
@@ -194,122 +191,12 @@ impl RateLimitLayer {
     pub fn adjust(self, function: impl Fn(&Parts, &mut HttpCheck) + Send + Sync + 'static) -> Self {
         Self { adjust: Some(Arc::new(function)), ..self }
     }
-
-    /// Checks the request, or reserves for `attempt`. Returns `None` if the request is skipped, or an
-    /// outer layer has done the same.
-    pub(crate) async fn decide(
-        &self,
-        request: &mut Parts,
-        is_preflight: bool,
-        mut attempt: Option<&mut Attempt>,
-    ) -> Result<Option<(Answer, RateLimitFields, Arc<Passage>)>, NoDecision> {
-        let address = self.address_of(request)?;
-        let Some(check) = self.check_of(request, address, is_preflight)? else { return Ok(None) };
-        let earlier = Passage::find_equal(request, &self.backend, &check);
-        let is_paid = !earlier.is_empty();
-        let is_covered = match &mut attempt {
-            Some(attempt) => earlier.iter().flat_map(|it| &it.tally).any(|it| attempt.try_join(it)),
-            None => is_paid,
-        };
-        if is_covered {
-            return Ok(None);
-        }
-        earlier.into_iter().for_each(Passage::supersede);
-
-        let tally = attempt.as_ref().map(|it| it.tally.clone());
-        let estimate =
-            attempt.as_ref().map(|it| check.to_estimate(it.outcome().reserved_units(), is_paid));
-        let spent = estimate.as_ref().unwrap_or(&check);
-        let (mut answer, fields) =
-            self.decide_readings(request, spent, attempt.as_deref_mut()).await?;
-        if answer.allowed
-            && answer.source != client::Source::Node
-            && let Some((attempt, address)) = attempt.zip(address)
-        {
-            let decoded = check.decoded_reading(request);
-            let guesser =
-                Guesser::new(&address.to_key(), &decoded.as_ref().unwrap_or(&check).endpoint);
-            answer = attempt.handle_silence(guesser, answer.source).unwrap_or(answer);
-        }
-        if is_paid {
-            // The request has waited for its turn in the outer layer.
-            answer.delay = Some(Duration::ZERO);
-        }
-        let passage = Passage::record(request, Arc::clone(&self.backend), check, tally);
-        Ok(Some((answer, fields, passage)))
-    }
-
-    fn address_of(&self, request: &Parts) -> Result<Option<CallerAddress>, NoDecision> {
-        let is_needed = matches!(self.key, CallerKey::Address) || self.proxies.is_some();
-        match client_address(request, self.proxies.as_ref()) {
-            Ok(address) => Ok(address),
-            Err(UnknownPeer) if is_needed => Err(misconfigured(NO_ADDRESS)),
-            Err(UnknownPeer) => Ok(None),
-        }
-    }
-
-    /// Returns `None` if the request is skipped.
-    fn check_of(
-        &self,
-        request: &Parts,
-        address: Option<CallerAddress>,
-        is_preflight: bool,
-    ) -> Result<Option<HttpCheck>, NoDecision> {
-        if has_dot_segment(request) {
-            return Err(NoDecision::DotSegment);
-        }
-        let key = self.key.key(request, address);
-        let is_ambiguous = key.is_none();
-        let key = key.unwrap_or_default();
-        let key =
-            address.filter(|_| is_preflight && key.is_empty()).map_or(key, CallerAddress::to_key);
-        let mut check = HttpCheck::new(request, key, address);
-        if let Some(adjust) = &self.adjust {
-            adjust(request, &mut check);
-        }
-        if check.is_skipped {
-            return Ok(None);
-        }
-        if is_ambiguous { Err(NoDecision::AmbiguousKey) } else { Ok(Some(check)) }
-    }
-
-    /// The first denial decides, and otherwise the last reading.
-    async fn decide_readings(
-        &self,
-        request: &Parts,
-        check: &HttpCheck,
-        mut attempt: Option<&mut Attempt>,
-    ) -> Result<(Answer, RateLimitFields), NoDecision> {
-        let decoded = check.decoded_reading(request);
-        let literal = check.to_request().ok_or_else(|| misconfigured(TOO_MANY))?;
-        let Some(decoded) = decoded.as_ref().and_then(HttpCheck::to_request) else {
-            return self.spend(&literal, attempt).await;
-        };
-        let readings = Box::pin(self.backend.choose_readings([decoded, literal])).await?;
-        let decided = self.spend(&readings[0], attempt.as_deref_mut()).await?;
-        let is_outage = decided.0.source != client::Source::Node;
-        match readings.get(1) {
-            Some(second) if decided.0.allowed && !is_outage => self.spend(second, attempt).await,
-            _ => Ok(decided),
-        }
-    }
-
-    async fn spend(
-        &self,
-        request: &Request<'_>,
-        attempt: Option<&mut Attempt>,
-    ) -> Result<(Answer, RateLimitFields), NoDecision> {
-        match attempt {
-            Some(attempt) => Box::pin(attempt.reserve(request)).await,
-            None => self.backend.decide(request).await,
-        }
-    }
 }
 
 /// # The response
 impl RateLimitLayer {
-    /// Lets `function` build the response that replaces the layer's 429, including its status. The
-    /// layer adds the headers that it lacks. If `function` panics, the request gets the usual 429.
+    /// Lets `function` build the response that replaces the layer's denial, including its status. The
+    /// layer adds the headers that it lacks. If `function` panics, the request gets the usual denial.
     #[must_use]
     pub fn on_denied(
         self,
@@ -325,20 +212,15 @@ impl RateLimitLayer {
         Self { has_headers, ..self }
     }
 
-    pub(crate) fn deny(
-        &self,
-        request: &Parts,
-        answer: &Answer,
-        fields: RateLimitFields,
-    ) -> Response<String> {
+    pub(crate) fn deny(&self, request: &Parts, ruling: Ruling) -> Response<String> {
+        let Ruling { answer, status, lines, .. } = ruling;
         // The panic hook has reported the cause.
-        let own = self
-            .on_denied
-            .as_ref()
-            .and_then(|function| catch_unwind(AssertUnwindSafe(|| function(request, answer))).ok());
-        let mut denial = response::denial(answer, own);
+        let own = self.on_denied.as_ref().and_then(|function| {
+            catch_unwind(AssertUnwindSafe(|| function(request, &answer))).ok()
+        });
+        let mut denial = response::denial(&answer, status, own);
         if self.has_headers {
-            response::add_headers(denial.headers_mut(), answer, fields);
+            response::add_headers(denial.headers_mut(), lines);
         }
         denial
     }
@@ -361,10 +243,6 @@ impl fmt::Debug for RateLimitLayer {
     }
 }
 
-fn misconfigured(why: &str) -> NoDecision {
-    NoDecision::Misconfigured(why.to_owned())
-}
-
 #[track_caller]
 fn header_name(name: &str) -> HeaderName {
     match name.parse() {
@@ -372,7 +250,3 @@ fn header_name(name: &str) -> HeaderName {
         Err(_) => panic!("`{name}` is not a valid header name"),
     }
 }
-
-const NO_ADDRESS: &str = "the rate limiter does not know the client's address; serve the router \
-                          with `into_make_service_with_connect_info::<SocketAddr>()`";
-const TOO_MANY: &str = "the check has more than 16 attributes or 3 other costs; add fewer";

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use client::{Answer, Source};
 use limiter::Reason;
+use limiter::internals::shared_spelling;
 use parking_lot::Mutex;
 
 /// The failures that an address may have at one endpoint in a window, which begins with the first.
@@ -39,10 +40,10 @@ struct Window {
 pub(crate) struct Guesser(Arc<[u8]>);
 
 impl Guesser {
-    /// Some routers ignore case and a trailing slash, so those spellings share a window.
+    /// Some routers ignore case, escapes and a trailing slash, so those spellings share a window.
     pub(crate) fn new(address_key: &[u8], endpoint: &[u8]) -> Self {
-        let len = endpoint.iter().rposition(|byte| *byte != b'/').map_or(0, |last| last + 1);
-        let endpoint = endpoint[..len.min(ENDPOINT_BYTES_MAX)].to_ascii_lowercase();
+        let mut endpoint = shared_spelling(endpoint, false);
+        endpoint.truncate(ENDPOINT_BYTES_MAX);
         Self([address_key, &endpoint].join(&b' ').into())
     }
 }
@@ -119,7 +120,7 @@ mod tests {
 
     #[test]
     fn spellings_and_the_ends_of_long_paths_share_a_window() {
-        assert_eq!(Guesser::new(b"192.0.2.1", b"POST /LOGIN//"), login());
+        assert_eq!(Guesser::new(b"192.0.2.1", b"POST /LOGIN/"), login());
         let long = |len| Guesser::new(b"192.0.2.1", &vec![b'a'; len]);
         assert_eq!(long(ENDPOINT_BYTES_MAX + 1), long(ENDPOINT_BYTES_MAX));
         assert_ne!(long(ENDPOINT_BYTES_MAX - 1), long(ENDPOINT_BYTES_MAX));

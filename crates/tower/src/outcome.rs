@@ -1,6 +1,7 @@
 //! Says which responses are failures, and what a request costs.
 
 use std::fmt;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -79,8 +80,8 @@ impl Outcome {
         Self { unit: unit.to_owned(), ..self }
     }
 
-    /// Makes an error, a panic or a 5xx status cost one `unit` instead of a failure, unless this outcome
-    /// selects the response. Give the unit a limit without a lockout, so that an outage blocks nobody.
+    /// Makes an error, a panic or a 5xx status cost one `unit`, unless this outcome selects that status.
+    /// Give the unit a limit without a lockout, so that an outage blocks nobody.
     ///
     /// # Panics
     /// Panics if `unit` is empty, `requests` or the unit of failures, and after [`Self::slots`].
@@ -119,7 +120,7 @@ impl Outcome {
     pub(crate) fn costs(&self, ending: Ending) -> Costs<'_> {
         let charged = match ending {
             Ending::Success => None,
-            Ending::Error => self.error_unit.as_deref().or(self.failure_unit()),
+            Ending::Error => self.error_unit.as_deref(),
             Ending::Unfinished | Ending::Failure => self.failure_unit(),
         };
         self.reserved_units().map(|it| (it.as_bytes(), u64::from(Some(it) == charged))).collect()
@@ -129,10 +130,15 @@ impl Outcome {
         self.is_failure.as_ref().is_some_and(|function| function(status, headers))
     }
 
-    pub(crate) fn is_error(&self, status: StatusCode) -> bool {
-        // An inner layer that catches a panic leaves only status 500.
-        status == StatusCode::INTERNAL_SERVER_ERROR
-            || (status.is_server_error() && self.error_unit.is_some())
+    /// Judges an error or a panic like a response with the status 500.
+    pub(crate) fn ending_of_error(&self) -> Ending {
+        // A second panic would abort the process.
+        let is_failure = || self.is_failure(StatusCode::INTERNAL_SERVER_ERROR, &HeaderMap::new());
+        if catch_unwind(AssertUnwindSafe(is_failure)).unwrap_or(false) {
+            Ending::Failure
+        } else {
+            Ending::Error
+        }
     }
 
     /// Whether a reservation for this outcome has the failure and the slots of `other`.

@@ -30,8 +30,8 @@ pub struct OutcomeLayer {
 /// # Counting by outcome
 impl RateLimitLayer {
     /// Reserves one failure before the application runs, and returns it unless the response is a
-    /// failure. Status 500, an error, a panic, a hang-up and an expired reservation are failures too,
-    /// but see [`Outcome::error_unit`]. Limits in other units count every request, and a concurrency
+    /// failure. A hang-up and an expired reservation are failures too. An error or a panic counts
+    /// as the status 500; see [`Outcome::error_unit`]. Limits in other units count every request, and a concurrency
     /// limit holds its slot until the body ends.
     ///
     /// While no node answers and the policy is [unset](client::OnSilence::Unset), the layer itself
@@ -42,7 +42,7 @@ impl RateLimitLayer {
     pub fn outcome(self, outcome: Outcome) -> OutcomeLayer {
         let backend = Arc::clone(&self.backend);
         let counts_locally = outcome.failure_unit().is_some()
-            && matches!(&*backend, LimitBackend::Node(client, _) if client.is_policy_unset());
+            && matches!(&*backend, LimitBackend::Node(node) if node.client.is_policy_unset());
         let local_failures = counts_locally.then(LocalFailures::default);
         let warnings = CommitWarnings::default();
         let terms = ReservationTerms { backend, outcome, warnings, local_failures };
@@ -70,7 +70,7 @@ where
     S: Service<Request<RequestBody>, Response = Response<ResponseBody>> + Clone + Send + 'static,
     S::Future: Send,
     RequestBody: Send + 'static,
-    ResponseBody: Body + From<String>,
+    ResponseBody: Body + From<String> + 'static,
 {
     type Response = Response<OutcomeBody<ResponseBody>>;
     type Error = S::Error;

@@ -53,12 +53,11 @@ impl OpenReservation {
 
     /// Commits without waiting for a node's answer, and warns if that shows a problem.
     pub(crate) fn commit(self, ending: Ending) {
-        let (LimitBackend::Node(client, _), Ok(runtime)) =
-            (&*self.terms.backend, Handle::try_current())
+        let (LimitBackend::Node(node), Ok(runtime)) = (&*self.terms.backend, Handle::try_current())
         else {
             return self.commit_from_drop(ending);
         };
-        let client = client.clone();
+        let client = node.client.clone();
         let ending = self.with_expiry(ending);
         let Self { terms, grant: Grant { id, guard, .. }, .. } = self;
         if let Some(guard) = guard {
@@ -90,7 +89,7 @@ impl OpenReservation {
         }
         let ReservationTerms { backend, outcome, warnings, .. } = &*self.terms;
         backend.settle_in_process(self.grant.id, &Settlement::Commit(costs));
-        let Some(limiter) = backend.limiter() else { return };
+        let Some((limiter, _)) = backend.limiter() else { return };
         for unit in outcome.reserved_units() {
             if !limiter.plan().limits().iter().any(|limit| limit.unit() == unit) {
                 warnings.handle_unknown_unit(clock::now_ns(), unit.as_bytes());

@@ -3,49 +3,100 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use client::internals::clock;
-use client::{Answer, RateLimitFields, Source};
+use client::{Answer, RateLimitFields};
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, RETRY_AFTER};
-use http::{HeaderMap, HeaderValue, Response, StatusCode};
-use limiter::{Reason, Wait};
+use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode};
+use limiter::internals::ServiceLimit;
+use limiter::{Reason, Verdict, Wait};
 use serde_json::{Value, json};
 use wire::problem::{ABOUT_BLANK, DenialText, MEDIA_TYPE};
 
 use crate::backend::NoDecision;
 
-/// Adds the headers that describe the caller's quota. A fallback's answer says nothing about it.
-///
-/// An inner layer may have added its own. The `RateLimit` lists then name the limits of both, and
-/// the `X-RateLimit-*` headers of the inner layer stay.
-pub(crate) fn add_headers(headers: &mut HeaderMap, answer: &Answer, fields: RateLimitFields) {
-    const SINGLE: [&str; 3] = ["x-ratelimit-limit", "x-ratelimit-remaining", "x-ratelimit-reset"];
-    let [limit_name, remaining_name, reset_name] = SINGLE;
-    if answer.source == Source::Node
-        && !fields.hides_quota
-        && let Some((limit, remaining)) = answer.limit.zip(answer.remaining)
-        && !SINGLE.iter().any(|name| headers.contains_key(*name))
+/// The size limit of both `RateLimit` headers. Proxies commonly allow 4 KiB for all headers.
+const LISTS_BYTES_MAX: usize = 2 * 1024;
+const LIMIT: HeaderName = HeaderName::from_static("x-ratelimit-limit");
+const REMAINING: HeaderName = HeaderName::from_static("x-ratelimit-remaining");
+const RESET: HeaderName = HeaderName::from_static("x-ratelimit-reset");
+const STATE: HeaderName = HeaderName::from_static("ratelimit");
+const POLICY: HeaderName = HeaderName::from_static("ratelimit-policy");
+
+/// The headers that describe the caller's quota.
+pub(crate) type HeaderLines = Vec<(HeaderName, HeaderValue)>;
+
+/// The headers of a node's default dialects, for a decision in this process.
+pub(crate) fn lines_of(
+    answer: &Answer,
+    verdict: &Verdict<'_>,
+    limits: &[ServiceLimit<'_>],
+) -> HeaderLines {
+    let fields = RateLimitFields::of(verdict, limits, LISTS_BYTES_MAX);
+    let mut lines = HeaderLines::with_capacity(5);
+    if let Some((limit, remaining)) =
+        answer.limit.zip(answer.remaining).filter(|_| !fields.hides_quota)
     {
-        headers.insert(limit_name, limit.into());
-        headers.insert(remaining_name, remaining.into());
-        if let Some(reset_at) = answer.reset_at {
-            let unix_s = clock::to_unix_ns(reset_at).div_ceil(1_000_000_000);
-            headers.insert(reset_name, unix_s.into());
+        let reset_s = answer.reset_at.map(|at| clock::to_unix_ns(at).div_ceil(1_000_000_000));
+        lines.extend([(LIMIT, limit.into()), (REMAINING, remaining.into())]);
+        lines.extend(reset_s.map(|seconds| (RESET, seconds.into())));
+    }
+    for (name, list) in [(STATE, fields.state), (POLICY, fields.policy)] {
+        if !list.is_empty() {
+            lines.push((name, list.try_into().expect("the items are printable ASCII")));
         }
     }
-    for (name, list) in [("ratelimit", fields.state), ("ratelimit-policy", fields.policy)] {
-        if !list.is_empty() {
-            headers.append(name, list.try_into().expect("the items are printable ASCII"));
+    lines
+}
+
+/// Parses the headers in a node's answer. The values share the memory of `text`.
+pub(crate) fn parse_lines(text: Vec<u8>) -> HeaderLines {
+    let text = Bytes::from(text);
+    let mut parts = text.split(|byte| *byte == b'\n');
+    let next_line = || {
+        let name = parts.next()?;
+        let known = [LIMIT, REMAINING, RESET, STATE, POLICY]
+            .into_iter()
+            .find(|it| it.as_str().as_bytes() == name);
+        let name = known.or_else(|| HeaderName::from_lowercase(name).ok())?;
+        Some((name, HeaderValue::from_maybe_shared(text.slice_ref(parts.next()?)).ok()?))
+    };
+    std::iter::from_fn(next_line).collect()
+}
+
+/// Adds `lines` to a response. The application or an inner layer may have added its own. The `RateLimit`
+/// lists then name the limits of both, and the other headers of a family stay as they are.
+pub(crate) fn add_headers(headers: &mut HeaderMap, lines: HeaderLines) {
+    let family_of = |name: &HeaderName| {
+        let family =
+            ["x-ratelimit-", "ratelimit-"].iter().position(|it| name.as_str().starts_with(it));
+        family.filter(|_| {
+            ["-limit", "-remaining", "-reset"].iter().any(|it| name.as_str().ends_with(it))
+        })
+    };
+    let mut is_taken = [false; 2];
+    headers.keys().filter_map(family_of).for_each(|family| is_taken[family] = true);
+    for (name, value) in lines {
+        if !family_of(&name).is_some_and(|family| is_taken[family]) {
+            headers.append(name, value);
         }
     }
 }
 
 /// The response to a denied request, without the rate limit headers. `own` is the application's.
-pub(crate) fn denial(answer: &Answer, own: Option<Response<String>>) -> Response<String> {
-    refusal(own.unwrap_or_else(|| denial_problem(answer)), to_wait(answer.retry_after).to_secs())
+pub(crate) fn denial(
+    answer: &Answer,
+    status: StatusCode,
+    own: Option<Response<String>>,
+) -> Response<String> {
+    refusal(
+        own.unwrap_or_else(|| denial_problem(answer, status)),
+        to_wait(answer.retry_after).to_secs(),
+    )
 }
 
-fn denial_problem(answer: &Answer) -> Response<String> {
-    let (status, retry_after) = (StatusCode::TOO_MANY_REQUESTS, to_wait(answer.retry_after));
+fn denial_problem(answer: &Answer, status: StatusCode) -> Response<String> {
+    let retry_after = to_wait(answer.retry_after);
     let text = DenialText::new(&answer.limit_name, answer.reason, retry_after.to_ms());
     let violated = answer.details.iter().filter(|detail| !detail.shadow && !detail.allowed);
     let body = json!({
@@ -68,14 +119,9 @@ fn denial_problem(answer: &Answer) -> Response<String> {
 pub(crate) fn failure(why: &NoDecision) -> Response<String> {
     let (status, detail, retry_after_s) = match why {
         NoDecision::TooLarge => {
-            (StatusCode::BAD_REQUEST, "the key or the path is too long; send a shorter one", None)
+            (StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, "the request's head is too large", None)
         }
-        NoDecision::DotSegment => {
-            (StatusCode::BAD_REQUEST, "the path has a `.` or `..` segment; resolve it", None)
-        }
-        NoDecision::AmbiguousKey => {
-            (StatusCode::BAD_REQUEST, "the key header has two different keys; send one", None)
-        }
+        NoDecision::Ambiguous(detail) => (StatusCode::BAD_REQUEST, &**detail, None),
         NoDecision::Unavailable => {
             (StatusCode::SERVICE_UNAVAILABLE, "the rate limiter does not answer", Some(1))
         }

@@ -5,13 +5,16 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use client::Answer;
 use client::internals::clock;
 use http::{Request, Response};
 use tower_service::Service;
 
 use crate::attempt::Attempt;
+use crate::backend::Ruling;
 use crate::cors::CrossOriginCall;
 use crate::layer::RateLimitLayer;
+use crate::report::Reporter;
 use crate::response;
 
 /// Limits the requests to the service `S`. [`RateLimitLayer`] creates it.
@@ -28,7 +31,7 @@ where
     S: Service<Request<RequestBody>, Response = Response<ResponseBody>> + Clone + Send + 'static,
     S::Future: Send,
     RequestBody: Send + 'static,
-    ResponseBody: From<String>,
+    ResponseBody: From<String> + 'static,
 {
     type Response = S::Response;
     type Error = S::Error;
@@ -65,7 +68,7 @@ pub(crate) async fn serve<S, RequestBody, ResponseBody>(
 ) -> Result<Served<ResponseBody>, S::Error>
 where
     S: Service<Request<RequestBody>, Response = Response<ResponseBody>>,
-    ResponseBody: From<String>,
+    ResponseBody: From<String> + 'static,
 {
     let (mut parts, body) = request.into_parts();
     let call = CrossOriginCall::of(&parts);
@@ -77,26 +80,41 @@ where
         Served::Refusal(refusal.map(ResponseBody::from))
     };
     let admitted = match layer.decide(&mut parts, is_preflight, attempt.as_deref_mut()).await {
-        Ok(Some((answer, fields, _))) if !answer.allowed => {
-            return Ok(refuse(layer.deny(&parts, &answer, fields)));
+        Ok(Some(ruling)) if !ruling.answer.allowed => {
+            return Ok(refuse(layer.deny(&parts, ruling)));
         }
         Ok(admitted) => admitted,
         Err(why) => return Ok(refuse(response::failure(&why))),
     };
-    if let Some((answer, ..)) = &admitted {
+    let mut lines = None;
+    let mut reporter = None;
+    if let Some(Ruling { answer, lines: own_lines, report, .. }) = admitted {
+        lines = Some(own_lines);
+        reporter = Reporter::new(&layer.backend, report);
         if let Some(delay) = answer.delay.filter(|delay| !delay.is_zero()) {
             tokio::time::sleep(delay).await;
         }
-        parts.extensions.insert(answer.clone());
+        // An outer layer may have counted the request in all its limits.
+        if !answer.limit_name.is_empty() || parts.extensions.get::<Answer>().is_none() {
+            parts.extensions.insert(answer);
+        }
     }
     if let Some(attempt) = attempt {
         attempt.start();
     }
-    poll_fn(|context| inner.poll_ready(context)).await?;
-    let mut response = inner.call(Request::from_parts(parts, body)).await?;
-    if let Some((answer, fields, passage)) = admitted {
-        if layer.has_headers && !passage.is_superseded() {
-            response::add_headers(response.headers_mut(), &answer, fields);
+    let respond = async {
+        poll_fn(|context| inner.poll_ready(context)).await?;
+        inner.call(Request::from_parts(parts, body)).await
+    };
+    let mut response = respond
+        .await
+        .inspect_err(|_| reporter.take().into_iter().for_each(Reporter::handle_error))?;
+    if let Some(reporter) = reporter {
+        reporter.handle_response(&mut response);
+    }
+    if let Some(lines) = lines {
+        if layer.has_headers {
+            response::add_headers(response.headers_mut(), lines);
         }
         if let Some(call) = call.filter(|it| it.is_preflight) {
             layer.preflights.remember(clock::now_ns(), call, &response);

@@ -27,6 +27,11 @@ impl NodeWarnings {
         self.silence.warn(now_ns, format_args!("the node does not answer ({cause}); {TALLY}"));
     }
 
+    pub(crate) fn handle_old_node(&self, now_ns: u64) {
+        self.silences.fetch_add(1, Ordering::Relaxed);
+        self.silence.warn(now_ns, format_args!("the node is too old; upgrade it first; {TALLY}"));
+    }
+
     pub(crate) fn handle_refusal(&self, now_ns: u64, refusal: Refusal) {
         self.refusals.fetch_add(1, Ordering::Relaxed);
         self.refusal.warn(now_ns, format_args!("a credential was refused ({refusal}); {TALLY}"));

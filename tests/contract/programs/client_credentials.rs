@@ -91,6 +91,7 @@ async fn the_layer_counts_a_refusal_and_applies_the_policy() -> Result<(), Box<d
     let app = Router::new().route("/", get(|| async { "hello" })).layer(limit.clone());
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
     let mut caller = HttpConnection::tcp(listener.local_addr()?)?;
+    let app = app.into_make_service_with_connect_info::<std::net::SocketAddr>();
     let server = tokio::spawn(serve(listener, app).into_future());
     assert_eq!((caller.get("/").status, limit.credential_errors()), (503, 1));
     assert_eq!(limit.fallbacks(), 1);

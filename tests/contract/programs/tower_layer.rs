@@ -70,7 +70,7 @@ async fn callers_get_the_responses_that_they_got() {
         "limit_name": "per-key", "limit": 1, "remaining": 0, "reason": "limit",
         "reset_after_ms": "<3500000..3600000>", "retry_after_ms": "<3500000..3600000>"}"#;
     promises.check("the body of a denial", &pattern::faults_of_text(problem, denied.body()));
-    assert_eq!(get(&layer, "/a/../b", &[]).await.status(), 400);
+    assert_eq!(get(&layer, "/a/..;/b", &[]).await.status(), 400);
     promises.assert_kept();
 }
 

@@ -40,7 +40,8 @@ async fn assert_allows_two_failures(layer: RateLimitLayer, outcome: Outcome) {
     for (path, status) in
         [("/wrong", 401), ("/right", 200), ("/right", 200), ("/wrong", 401), ("/right", 418)]
     {
-        let request = Request::get(path).body(Body::empty()).expect("a request");
+        let peer = std::net::SocketAddr::from(([10, 0, 0, 1], 9));
+        let request = Request::get(path).extension(peer).body(Body::empty()).expect("a request");
         let Ok(response) = app.call(request).await;
         assert_eq!(response.status(), status);
         assert_eq!(response.headers().contains_key("retry-after"), status == 418);

@@ -166,7 +166,8 @@ fn check_reports(release: &Release, node: &Node, promises: &mut Promises) {
     let own = &fleet["members"][0]["health"];
     let health = json!({
         "version": release.version,
-        "limits_digest": own["limits_digest"],
+        // The upgrade to 0.10.0 has named the file's overrides since. `plan.rs` compares the digests of equal files.
+        "limits_digest": "<text>",
         "lists_digest": own["lists_digest"],
     });
     let faults = pattern::faults(&health, &fleet["members"][1]["health"]);

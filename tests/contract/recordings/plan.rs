@@ -18,7 +18,11 @@ fn a_file_gives_the_released_identities_and_digests() {
         let recorded = release.text("plan/hashes.txt");
         let found = hashes_of(&release, |site| spawn(&site.folder, "a"));
         assert_eq!(found.len(), recorded.lines().count(), "{found:#?}");
-        for (recorded, found) in recorded.lines().zip(found) {
+        // Only the latest release links with this one. The upgrade has named overrides of the earlier files.
+        let is_compared = |line: &str| {
+            !line.starts_with("limits_digest") || release.version == Release::latest().version
+        };
+        for (recorded, found) in recorded.lines().zip(found).filter(|(it, _)| is_compared(it)) {
             let fault = (found != recorded).then(|| format!("it is now `{found}`"));
             promises.check(recorded, fault.as_slice());
         }

@@ -45,7 +45,8 @@ fn the_released_file_of_bans_stands_in_for_a_blank_list() {
 #[test]
 fn the_released_seal_vouches_for_the_stored_usage() {
     let omissions = |site: &Site| {
-        let query = br#"{"limit_name": "daily", "keys": ["ann"]}"#;
+        // A recorded key would be listed for the day of the recording, which has ended since.
+        let query = br#"{"limit_name": "daily", "keys": ["unseen"]}"#;
         start(site).connection().request("POST", "/v1/usage", &[], query).json()["partial"].take()
     };
     for release in Release::since("0.9.0") {

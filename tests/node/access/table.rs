@@ -67,8 +67,8 @@ const ENVOY: &str = "envoy.service.ratelimit.v3.RateLimitService";
 const KUADRANT: &str = "kuadrant.service.ratelimit.v1.RateLimitService";
 
 /// The operations of frames, from number 1 on.
-const OPERATIONS: [Need; 10] =
-    [Check, Check, Check, Refund, Check, Check, Check, Check, Check, Check];
+const OPERATIONS: [Need; 11] =
+    [Check, Check, Check, Refund, Check, Check, Check, Check, Check, Check, Check];
 
 fn rows<'t>(table: &'t [(Need, &[&'t str])]) -> impl Iterator<Item = (Need, &'t str)> {
     table.iter().flat_map(|(need, names)| names.iter().map(|name| (*need, *name)))

@@ -63,6 +63,7 @@ rate = "100/1000h"
 [[limit.override]]
 name = "pro"
 attributes = { plan = "pro" }
+absent = ["unsent"] # a long limit refuses an override by one attribute alone
 rate = "1000/1000d"
 
 [[limit]]

@@ -12,11 +12,11 @@ use super::proxy::{
     distant_cluster, fixture, installed, replaced,
 };
 use super::site::{
-    NO_HEADER, PER_HOST, RIGHT_PASSWORD, WRONG_PASSWORD, assert_example, assert_limits_by_host,
-    assert_no_refusal_is_stored, assert_open_while_starting, assert_open_without_a_verdict,
-    assert_site_is_unchanged, assert_stall_is_brief, example,
+    NO_HEADER, RIGHT_PASSWORD, WRONG_PASSWORD, assert_no_refusal_is_stored,
+    assert_open_while_starting, assert_open_without_a_verdict, assert_site_is_unchanged,
+    assert_stall_is_brief,
 };
-use super::{Application, free_port, hostile, proxies};
+use super::{Application, free_port, policy, proxies};
 
 const PAGE: &str = include_str!("../../../docs/connect/recipes/caddy.md");
 const SHIPPED: (&str, &str) =
@@ -137,17 +137,6 @@ fn the_site_answers_as_before_and_each_request_counts_once() {
 
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
-fn every_host_and_key_is_limited() {
-    let Some((proxy, _node, _application)) = run(&Config::new(PER_HOST), "open", &[]) else {
-        return;
-    };
-    assert_limits_by_host(&proxy);
-    let (proxy, _node, _application) = run(&example(), "open", &[]).unwrap();
-    assert_example(&proxy);
-}
-
-#[test]
-#[ignore = "needs real clients: scripts/clients"]
 fn a_flood_is_limited() {
     let Some(program) = installed("caddy") else { return };
     assert_flood_is_limited(1_000, |node| {
@@ -172,33 +161,12 @@ fn caddy_falls_back_to_another_node() {
 
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
-fn caddy_adds_no_headers_to_an_unlimited_request() {
-    let unlimited = Config::new("[[limit]]\nname = \"open\"\nunlimited = true\n");
-    let Some((proxy, _node, _application)) = run(&unlimited, "closed", &[]) else { return };
-    let (_, response) = proxy.flood(1);
-    assert_eq!((response.status, response.header("RateLimit")), (200, None));
-    assert_eq!(response.header("X-RateLimit-Limit"), None);
-}
-
-#[test]
-#[ignore = "needs real clients: scripts/clients"]
 fn caddy_waits_for_distant_peers() {
     let Some(program) = installed("caddy") else { return };
     let cluster = distant_cluster();
     let node = &cluster.nodes[0];
     let conf = recipe("closed", &node.http().to_string(), &[LARGE_COST]);
     assert_deferred_request_passes(&caddy(&program, &conf, &Application::start()), node);
-}
-
-#[test]
-#[ignore = "needs real clients: scripts/clients"]
-fn hostile_requests_get_their_verdicts() {
-    // Caddy then keeps the `X-Forwarded-*` headers that it receives.
-    let trusting = ("method GET", "method GET\ntrusted_proxies 127.0.0.1");
-    let Some((proxy, node, application)) = run(&hostile::config(), "open", &[trusting]) else {
-        return;
-    };
-    hostile::assert_verdicts(&proxy, &application, &node, "http");
 }
 
 #[test]
@@ -213,9 +181,8 @@ fn an_answer_without_a_verdict_causes_no_outage() {
 /// A cookie stands for the user here, so that the test can choose odd names.
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
-fn caddy_adds_a_value_and_the_file_selects_the_headers() {
-    let config = Config::new("[[limit]]\nname = 'per-user'\nkey = '{user}'\nrate = '1/h'\n")
-        .top("headers = ['ratelimit-06']");
+fn caddy_adds_a_value() {
+    let config = Config::new("[[limit]]\nname = 'per-user'\nkey = '{user}'\nrate = '1/h'\n");
     let edits = [
         (IMPORT, "vars user {http.auth.user.id}{http.request.cookie.user}\nimport rlnode\n"),
         ("max_wait_ms=500", "max_wait_ms=500&attr.user={vars.user}"),
@@ -223,13 +190,8 @@ fn caddy_adds_a_value_and_the_file_selects_the_headers() {
     let Some((proxy, _node, _application)) = run(&config, "open", &edits) else { return };
     assert_eq!(proxy.flood(2).0, [2, 0, 0], "these callers are no users");
     let user = [("Cookie", "user={http.request.uuid}&cost=0")];
-    let [first, second] = [(); 2].map(|()| proxy.connection().request("GET", "/", &user, b""));
-    assert_eq!([first.status, second.status], [200, 429]);
-    let mut headers: Vec<_> =
-        first.headers.iter().map(|(name, value)| format!("{name} {value}")).collect();
-    headers.retain(|line| line.contains("Ratelimit"));
-    let expected = ["Limit 1", "Policy 1;w=3600", "Remaining 0", "Reset 3600"];
-    assert_eq!(headers, expected.map(|it| format!("Ratelimit-{it}")));
+    let statuses = [(); 2].map(|()| proxy.connection().request("GET", "/", &user, b"").status);
+    assert_eq!(statuses, [200, 429]);
 }
 
 /// Caddy drops such a header from the check, but its own handlers still see it.
@@ -274,16 +236,13 @@ fn callers_count_apart_behind_proxies() {
     }
 }
 
-/// From 2.8 on, Caddy itself would skip `[2001:db8::7]:4711`, and believe the entry before it.
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
-fn the_nodes_list_reads_entries_with_a_port() {
-    const METHOD: &str = "method GET\n";
-    let Some(program) = installed("caddy") else { return };
-    for chain in proxies::CHAINS {
-        let node = Node::start(&proxies::config(&chain.lines("toml", "node")));
-        let check = METHOD.to_owned() + &chain.lines("caddyfile", "older-caddy");
-        let conf = recipe("open", &node.http().to_string(), &[(METHOD, &check)]);
-        chain.assert_ports_gain_nothing(&caddy_with(&program, "", &conf, &Application::start()));
-    }
+fn the_policy_holds() {
+    // Caddy then keeps the `X-Forwarded-*` headers that it receives.
+    let trusting = ("method GET", "method GET\ntrusted_proxies 127.0.0.0/8");
+    policy::verify(&policy::gateways::CADDY, |node, application| {
+        let conf = recipe("open", &node.http().to_string(), &[trusting]);
+        Some(caddy(&installed("caddy")?, &conf, application))
+    });
 }

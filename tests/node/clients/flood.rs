@@ -69,7 +69,6 @@ pub(super) fn assert_flood_is_limited<T>(
 
 /// Like [`assert_flood_is_limited`], with another bound.
 #[track_caller]
-#[expect(clippy::print_stdout, reason = "the nightly run shows the figures")]
 pub(super) fn assert_flood_passes_at_most<T>(
     percent_of_due: u64,
     connections: u32,
@@ -82,19 +81,32 @@ pub(super) fn assert_flood_passes_at_most<T>(
     for connections in sizes.split(',').map(|it| it.parse().expect("a number of connections")) {
         let flood = |node: &Node, role: &str| {
             let (address, _running) = start(node);
-            let stopwatch = Stopwatch::start();
-            let (flooded, honest) =
-                flood_during(&wrk, address, connections, FLOOD_SECONDS, || ask_honestly(address));
-            let due = 100 + stopwatch.elapsed_ms() / 600;
-            let result = format!("{role}, {connections} connections: {flooded:?}, {due} are due");
-            println!("{result}");
-            assert!(flooded.passed <= due * percent_of_due / 100, "{result}");
-            assert!(flooded.denied > flooded.passed + flooded.failed, "{result}");
-            assert_eq!(honest, [200; HONEST_REQUESTS], "{result}");
+            assert_one_flood(&wrk, address, connections, percent_of_due, role);
         };
         flood(&Node::start(&Config::new(LIMIT).listen(LISTENERS)), "standalone");
         flood(&recommended_cluster().nodes[0], "member");
     }
+}
+
+/// Floods a server whose node, which `role` describes, has the rate of [`LIMIT`].
+#[track_caller]
+#[expect(clippy::print_stdout, reason = "the nightly run shows the figures")]
+pub(super) fn assert_one_flood(
+    wrk: &Path,
+    address: SocketAddr,
+    connections: u32,
+    percent_of_due: u64,
+    role: &str,
+) {
+    let stopwatch = Stopwatch::start();
+    let (flooded, honest) =
+        flood_during(wrk, address, connections, FLOOD_SECONDS, || ask_honestly(address));
+    let due = 100 + stopwatch.elapsed_ms() / 600;
+    let result = format!("{role}, {connections} connections: {flooded:?}, {due} are due");
+    println!("{result}");
+    assert!(flooded.passed <= due * percent_of_due / 100, "{result}");
+    assert!(flooded.denied > flooded.passed + flooded.failed, "{result}");
+    assert_eq!(honest, [200; HONEST_REQUESTS], "{result}");
 }
 
 /// Three neighbours with the rate of [`LIMIT`], as `rlnode init` writes it.

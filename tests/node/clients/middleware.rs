@@ -1,4 +1,5 @@
-//! One table of spellings and callers, which every middleware must pass against a real node.
+//! One table of spellings and callers, which every middleware must pass with its framework's router
+//! and its own options. The node's file is the subject of the [policy cases](super::policy).
 //!
 //! Each framework serves the same *shop*. It takes the key from `X-Api-Key`, or from the header that
 //! `SHOP_KEY_HEADER` names, and trusts `X-Forwarded-For`. Each handler answers `ran`.
@@ -30,8 +31,9 @@ use testkit::time::PATIENCE;
 use testkit::tls::write_private;
 use testkit::{Config, HttpConnection, Listener, Node, Response, check, pause, wait_until};
 
-use super::downloaded;
 use super::languages::{is_node_client_built, source, with_package};
+use super::policy::gateways::{ASGI, Gateway, MIDDLEWARE, WSGI};
+use super::{downloaded, policy};
 use crate::client_contract::tls::{OTHER_TOKEN, Secrets, TOKEN};
 use crate::examples::{WebExample, example};
 use crate::hosts;
@@ -102,10 +104,8 @@ fn limits() -> String {
     let by_address =
         format!("name = 'mail'\nendpoint = '/forgot'\nkey = '{{ip}}'\nrate = '{LIMIT}/30d'");
     let routes: String = patterns.enumerate().map(limit).collect();
-    let hidden =
-        "name = 'hidden'\nendpoint = '/any'\nkeys = ['hidden']\nrate = '1/300d'\nheaders = false";
     format!(
-        "{routes}[[limit]]\n{by_address}\n[[limit]]\n{hidden}\n\
+        "{routes}[[limit]]\n{by_address}\n\
          [[limit]]\nname = 'all'\nrate = '1000/1000d'\n\
          [ban]\nkeys = ['banned', 'old']\n"
     )
@@ -165,7 +165,10 @@ fn counted(node: &Node, key: &str) -> u64 {
 }
 
 /// Runs the table against the shop that `prepare` builds.
-fn verify(prepare: impl Fn() -> Command) {
+fn verify(prepare: impl Fn() -> Option<Command>) {
+    if prepare().is_none() {
+        return;
+    }
     let node = Node::start(&Config::new(&limits()));
     let folder = tempfile::tempdir().expect("a folder");
     let (files, log) = (folder.path().join("public"), folder.path().join("log"));
@@ -173,7 +176,7 @@ fn verify(prepare: impl Fn() -> Command) {
     fs::create_dir(files.join("x")).expect("a folder");
     fs::write(files.join("Files/a:b/map"), "ran").expect("a file");
     let start = |node: &str, variables: &[(&str, PathBuf)]| {
-        let mut command = prepare();
+        let mut command = prepare().expect("it is installed");
         let log = File::options().create(true).append(true).open(&log);
         command.envs(variables.iter().cloned()).stderr(log.expect("a file"));
         Shop::start(command, node, &files)
@@ -185,11 +188,9 @@ fn verify(prepare: impl Fn() -> Command) {
     a_comma_is_a_part_of_the_key(&shop, &node);
     a_caller_without_a_key_counts_under_its_address(&shop);
     a_request_counts_once(&shop, &node);
-    a_header_of_the_application_stays_single(&shop);
     browsers_behind_one_address_are_served(&shop);
     a_forged_preflight_is_counted_by_its_caller(&shop);
     a_caller_that_hangs_up_is_counted(&shop);
-    a_limit_without_headers_stays_out_of_them(&shop);
 
     let by_token = start(&node.udp().to_string(), &[("SHOP_KEY_HEADER", "Authorization".into())]);
     a_token_is_the_key_without_its_scheme(&by_token, &node);
@@ -217,10 +218,7 @@ fn the_policy_decides_until_the_credential_is_right(
         ("RLNODE_SERVER_NAME", hosts::NAME.into()),
     ];
     let shop = start(&format!("tls://{}", node.tcp()), &variables);
-    // The second path has two readings, so the middleware peeks first.
-    for request in ["POST /login", "GET /users/a%40b"] {
-        assert!((0..5).all(|_| shop.status(request, "refused") == 200), "{request}");
-    }
+    assert!((0..5).all(|_| shop.status("POST /login", "refused") == 200));
     assert_eq!(counted(&node, "refused"), 0);
     assert_warns(log, "token");
     assert!(!fs::read_to_string(log).expect("a log").contains(OTHER_TOKEN));
@@ -247,7 +245,7 @@ fn no_spelling_escapes_its_limit(shop: &Shop) {
             assert_ne!(shop.status(&request, pattern), 200, "{request}");
         }
     }
-    // Of this path, only the decoded reading fits into a frame.
+    // This path fits into a frame only if the server has decoded it.
     let long = format!("/users/a{}b", "%2F".repeat(21_830));
     for (method, target) in [("HEAD", "/users/7"), ("GET", &long)] {
         let runs = shop.runs_of(|| {
@@ -311,20 +309,6 @@ fn a_request_counts_once(shop: &Shop, node: &Node) {
     }
 }
 
-fn a_header_of_the_application_stays_single(shop: &Shop) {
-    let response = shop.send("GET /relay", &[("X-Api-Key", "relay")]);
-    assert_eq!(response.header("X-RateLimit-Remaining"), Some("4999"));
-    assert!(response.header("RateLimit").is_some());
-}
-
-fn a_limit_without_headers_stays_out_of_them(shop: &Shop) {
-    let [passed, denied] = [(); 2].map(|()| shop.send("GET /any", &[("X-Api-Key", "hidden")]));
-    assert_eq!((passed.status, passed.number("X-RateLimit-Limit")), (200, LIMIT as u64));
-    assert!(!passed.header("RateLimit").expect("a list").contains("hidden"));
-    assert_eq!((denied.status, denied.header("Retry-After").is_some()), (429, true));
-    assert_eq!(["X-RateLimit-Limit", "RateLimit"].map(|it| denied.header(it)), [None; 2]);
-}
-
 fn browsers_behind_one_address_are_served(shop: &Shop) {
     for customer in 0..20 {
         let preflight = shop.preflight("/api", "192.0.2.1");
@@ -386,13 +370,43 @@ fn a_caller_that_hangs_up_is_counted(shop: &Shop) {
 }
 
 /// With `is_oldest`, the shop runs on the oldest supported release of its framework.
-fn verify_python(framework: &str, server: &str, is_oldest: bool) {
-    let Some(python) = downloaded("python/bin/python", "Python's frameworks") else { return };
-    verify(|| {
-        let mut command = with_package(Command::new(&python), is_oldest);
-        command.arg(source("python/tests/shop.py")).args([framework, server]);
-        command
-    });
+pub(super) fn python_shop(framework: &str, server: &str, is_oldest: bool) -> Option<Command> {
+    let python = downloaded("python/bin/python", "Python's frameworks")?;
+    let mut command = with_package(Command::new(python), is_oldest);
+    command.arg(source("python/tests/shop.py")).args([framework, server]);
+    Some(command)
+}
+
+pub(super) fn node_shop(package: &str) -> Option<Command> {
+    let mut command = Command::new("node");
+    command.arg(source("node/test/shop.mjs")).arg(package);
+    is_node_client_built().then_some(command)
+}
+
+pub(super) fn go_shop() -> Option<Command> {
+    downloaded("go-programs/shop", "the Go client").map(Command::new)
+}
+
+/// Declares tests that need a shop in another language.
+macro_rules! shop_tests {
+    ($($name:ident => $call:expr;)+) => {$(
+        #[test]
+        #[ignore = "needs real clients: scripts/clients"]
+        fn $name() {
+            $call;
+        }
+    )+};
+}
+pub(super) use shop_tests;
+
+#[track_caller]
+fn verify_policy(gateway: &Gateway, shop: Option<Command>) {
+    let Some(mut command) = shop else { return };
+    let node = policy::start_node();
+    command.env("SHOP_MODE", "policy");
+    let shop = Shop::start(command, &node.udp().to_string(), node.fixture().folder());
+    let faults = policy::find_faults(gateway, &node, shop.address, None);
+    assert!(faults.is_empty(), "{faults}");
 }
 
 #[test]
@@ -401,9 +415,9 @@ fn asgi_passes_the_table() {
     for (framework, is_oldest) in
         [("fastapi", false), ("fastapi", true), ("django", false), ("django", true)]
     {
-        verify_python(framework, "uvicorn", is_oldest);
+        verify(|| python_shop(framework, "uvicorn", is_oldest));
     }
-    verify_python("fastapi", "trio", false);
+    verify(|| python_shop("fastapi", "trio", false));
 }
 
 #[test]
@@ -412,33 +426,34 @@ fn wsgi_passes_the_table() {
     for (framework, is_oldest) in
         [("flask", false), ("flask", true), ("django", false), ("django", true)]
     {
-        verify_python(framework, "gunicorn", is_oldest);
+        verify(|| python_shop(framework, "gunicorn", is_oldest));
     }
-    verify_python("flask", "eventlet", false);
+    verify(|| python_shop("flask", "eventlet", false));
 }
 
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn express_and_fastify_pass_the_table() {
-    let packages = ["express4-oldest", "express4", "express", "fastify-oldest", "fastify"];
-    for package in packages.into_iter().filter(|_| is_node_client_built()) {
-        verify(|| {
-            let mut command = Command::new("node");
-            command.arg(source("node/test/shop.mjs")).arg(package);
-            command
-        });
+    for package in ["express4-oldest", "express4", "express", "fastify-oldest", "fastify"] {
+        verify(|| node_shop(package));
     }
 }
 
-#[test]
-#[ignore = "needs real clients: scripts/clients"]
-fn go_passes_the_table() {
-    let Some(program) = downloaded("go-programs/shop", "the Go client") else { return };
-    verify(|| Command::new(&program));
+shop_tests! {
+    go_passes_the_table => verify(go_shop);
+    the_policy_holds_with_asgi => verify_policy(&ASGI, python_shop("none", "uvicorn", false));
+    the_policy_holds_with_wsgi => verify_policy(&WSGI, python_shop("none", "gunicorn", false));
+    the_policy_holds_with_express => verify_policy(&MIDDLEWARE, node_shop("express"));
+    the_policy_holds_with_fastify => verify_policy(&MIDDLEWARE, node_shop("fastify"));
+    the_policy_holds_with_go => verify_policy(&MIDDLEWARE, go_shop());
 }
 
 #[test]
 fn tower_passes_the_table() {
-    let Some(shop) = example("shop") else { return };
-    verify(|| Command::new(shop.get_program()));
+    verify(|| example("shop"));
+}
+
+#[test]
+fn the_policy_holds_with_tower() {
+    verify_policy(&MIDDLEWARE, example("shop"));
 }

@@ -8,13 +8,29 @@ use testkit::time::PATIENCE;
 use testkit::{Config, HttpConnection, Node, Stopwatch, wait_until};
 
 use super::downloaded;
-use super::flood::{LIMIT, assert_flood_is_limited};
+use super::flood::{LIMIT, assert_flood_is_limited, assert_one_flood, await_turn};
 use super::languages::{is_node_client_built, node_server, python_server};
+use super::proxy::installed;
 use crate::examples::{WebExample, example};
 
 /// A middleware that fails open whenever its own process is late lets thousands of these pass.
 const CONNECTIONS: u32 = 4_000;
 const REQUESTS_IN_OUTAGE: u64 = 30;
+/// The rate of [`LIMIT`] by a value that only the node reads, and a limit that needs reports.
+const POLICY: &str = "
+    [request.attributes]
+    caller = 'header:X-Api-Key'
+    [[limit]]
+    name = 'per-caller'
+    key = '{caller}'
+    present = ['caller']
+    rate = '100/min'
+    [[limit]]
+    name = 'responses'
+    key = '{ip}'
+    rate = '1000/1000d'
+    count.status = [200, 404]
+";
 
 fn verify(command: impl Fn(SocketAddr) -> Command) {
     let start = |node: &Node| {
@@ -28,10 +44,32 @@ fn verify(command: impl Fn(SocketAddr) -> Command) {
     assert_flood_is_limited(CONNECTIONS, start);
     let node = Node::start(&Config::new(LIMIT));
     let (address, _application) = start(&node);
-    an_outage_delays_only_its_first_requests(address, node);
+    an_outage_delays_only_its_first_requests(address, node, |_| ());
+
+    let Some(wrk) = installed("wrk") else { return };
+    let node = Node::start(&Config::new(POLICY));
+    let (address, _application) = start(&node);
+    let turn = await_turn();
+    assert_one_flood(&wrk, address, CONNECTIONS, 150, "a policy");
+    drop(turn);
+    assert!(reported(&node) >= 50, "the flood has displaced its reports: {}", reported(&node));
+    an_outage_delays_only_its_first_requests(address, node, |node| {
+        let before = reported(node);
+        HttpConnection::tcp(address).expect("the application listens").get("/");
+        wait_until("the reports resume", PATIENCE, || reported(node) > before);
+    });
 }
 
-fn an_outage_delays_only_its_first_requests(address: SocketAddr, node: Node) {
+/// The responses to 127.0.0.1 that [`POLICY`] has counted.
+fn reported(node: &Node) -> u64 {
+    1_000 - super::outcomes::left(node, "GET /", "responses", "127.0.0.1")
+}
+
+fn an_outage_delays_only_its_first_requests(
+    address: SocketAddr,
+    node: Node,
+    after_freeze: impl Fn(&Node),
+) {
     let is_counted = || {
         let mut connection = HttpConnection::tcp(address).expect("the application listens");
         let response = connection.request("GET", "/", &[("X-Api-Key", "honest")], b"");
@@ -50,6 +88,7 @@ fn an_outage_delays_only_its_first_requests(address: SocketAddr, node: Node) {
     assert_policy_decides_soon();
     node.signal(Signal::CONT);
     wait_until("the end of the outage", PATIENCE, is_counted);
+    after_freeze(&node);
     node.crash();
     assert_policy_decides_soon();
 }

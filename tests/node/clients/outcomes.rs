@@ -22,9 +22,7 @@ use testkit::http::{Response, request_bytes};
 use testkit::time::{PATIENCE, pause};
 use testkit::{Config, HttpConnection, Listener, Node, check, wait_until};
 
-use super::downloaded;
-use super::languages::{is_node_client_built, source, with_package};
-use super::middleware::Shop;
+use super::middleware::{Shop, go_shop, node_shop, python_shop, shop_tests};
 use crate::examples::{WebExample, example};
 
 /// The failures that the guide's limit `login` admits.
@@ -116,7 +114,7 @@ fn open_reservations(node: &Node) -> u64 {
     node.status()["reservations"]["open"].as_u64().expect("a number")
 }
 
-fn left(node: &Node, endpoint: &str, limit: &str, caller: &str) -> u64 {
+pub(super) fn left(node: &Node, endpoint: &str, limit: &str, caller: &str) -> u64 {
     let mut peek = check(endpoint, caller).with_op(Op::Peek).with_details(true);
     peek.attributes.push((b"ip", caller.as_bytes()));
     let details = node.client(Listener::Stream).details(&peek);
@@ -124,11 +122,14 @@ fn left(node: &Node, endpoint: &str, limit: &str, caller: &str) -> u64 {
 }
 
 /// Runs every case against the shop that `prepare` builds.
-fn verify(prepare: impl Fn() -> Command) {
+fn verify(prepare: impl Fn() -> Option<Command>) {
+    if prepare().is_none() {
+        return;
+    }
     let fleet = Fleet::waiting(&["a", "b", "c"], &limits());
     let nodes = fleet.start();
     let start = |node: &Node, mode: &str| {
-        let mut command = prepare();
+        let mut command = prepare().expect("it is installed");
         let log = File::options().create(true).append(true).open(fleet.folder().join("shops.log"));
         command.env("SHOP_MODE", mode).stderr(log.expect("a file"));
         Shop::start(command, &node.stream_path().display().to_string(), fleet.folder())
@@ -138,7 +139,7 @@ fn verify(prepare: impl Fn() -> Command) {
     successful_logins_use_up_only_other_limits(&site, "192.0.2.1");
     five_of_fifty_overlapping_guesses_are_verified(&site, "192.0.2.2", None);
     five_of_fifty_overlapping_guesses_are_verified(&site, "192.0.2.8", Some(&site.nodes[2]));
-    an_exception_is_a_failure(&site, "192.0.2.3");
+    an_exception_is_no_failure(&site, "192.0.2.3");
     a_hang_up_is_a_failure(&site, "192.0.2.4");
     a_stream_holds_its_slot(&site, "192.0.2.5");
     the_application_refuses_without_headers(&start(&site.nodes[0], "own"), "192.0.2.6");
@@ -222,10 +223,11 @@ fn five_of_fifty_overlapping_guesses_are_verified(site: &Site, caller: &str, lat
     }
 }
 
-fn an_exception_is_a_failure(site: &Site, caller: &str) {
+/// An outage of the database once locked honest users out.
+fn an_exception_is_no_failure(site: &Site, caller: &str) {
     // Some servers answer 500, and others close the connection. The caller stays in either case.
     let _stream = site.open("POST", "/login?password=crash&ms=0", caller);
-    site.await_counted(caller, 1, 1);
+    site.await_counted(caller, 1, 0);
 }
 
 /// The caller resets the connection, because some WSGI servers notice only a write that fails.
@@ -268,84 +270,21 @@ fn the_application_refuses_without_headers(shop: &Shop, caller: &str) {
     }
 }
 
-fn verify_python(framework: &str, server: &str) {
-    let Some(python) = downloaded("python/bin/python", "Python's frameworks") else { return };
-    verify(|| {
-        let mut command = with_package(Command::new(&python), false);
-        command.arg(source("python/tests/shop.py")).args([framework, server]);
-        command
-    });
-}
-
-fn verify_node(package: &str) {
-    if is_node_client_built() {
-        verify(|| {
-            let mut command = Command::new("node");
-            command.arg(source("node/test/shop.mjs")).arg(package);
-            command
-        });
-    }
-}
-
-#[test]
-#[ignore = "needs real clients: scripts/clients"]
-fn fastapi_protects_a_login() {
-    verify_python("fastapi", "uvicorn");
-}
-
-#[test]
-#[ignore = "needs real clients: scripts/clients"]
-fn fastapi_on_trio_protects_a_login() {
-    verify_python("fastapi", "trio");
-}
-
-#[test]
-#[ignore = "needs real clients: scripts/clients"]
-fn django_on_asgi_protects_a_login() {
-    verify_python("django", "uvicorn");
-}
-
-#[test]
-#[ignore = "needs real clients: scripts/clients"]
-fn django_on_wsgi_protects_a_login() {
-    verify_python("django", "gunicorn");
-}
-
-#[test]
-#[ignore = "needs real clients: scripts/clients"]
-fn flask_protects_a_login() {
-    verify_python("flask", "gunicorn");
-}
-
-#[test]
-#[ignore = "needs real clients: scripts/clients"]
-fn express_4_protects_a_login() {
-    verify_node("express4");
-}
-
-#[test]
-#[ignore = "needs real clients: scripts/clients"]
-fn express_5_protects_a_login() {
-    verify_node("express");
-}
-
-#[test]
-#[ignore = "needs real clients: scripts/clients"]
-fn fastify_protects_a_login() {
-    verify_node("fastify");
-}
-
-#[test]
-#[ignore = "needs real clients: scripts/clients"]
-fn go_protects_a_login() {
-    let Some(program) = downloaded("go-programs/shop", "the Go client") else { return };
-    verify(|| Command::new(&program));
+shop_tests! {
+    fastapi_protects_a_login => verify(|| python_shop("fastapi", "uvicorn", false));
+    fastapi_on_trio_protects_a_login => verify(|| python_shop("fastapi", "trio", false));
+    django_on_asgi_protects_a_login => verify(|| python_shop("django", "uvicorn", false));
+    django_on_wsgi_protects_a_login => verify(|| python_shop("django", "gunicorn", false));
+    flask_protects_a_login => verify(|| python_shop("flask", "gunicorn", false));
+    express_4_protects_a_login => verify(|| node_shop("express4"));
+    express_5_protects_a_login => verify(|| node_shop("express"));
+    fastify_protects_a_login => verify(|| node_shop("fastify"));
+    go_protects_a_login => verify(go_shop);
 }
 
 #[test]
 fn tower_protects_a_login() {
-    let Some(shop) = example("shop") else { return };
-    verify(|| Command::new(shop.get_program()));
+    verify(|| example("shop"));
 }
 
 pub(super) fn verify_login_example(prepare: impl FnOnce(SocketAddr) -> Command) {

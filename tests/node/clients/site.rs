@@ -11,7 +11,7 @@ use testkit::time::{PATIENCE, pause};
 use testkit::{Config, HttpConnection, Node, Response, Stopwatch};
 
 use super::Application;
-use super::proxy::{Proxy, block};
+use super::proxy::Proxy;
 
 pub(super) const OVERVIEW: &str = include_str!("../../../docs/connect/recipes/README.md");
 /// The user `ann` has the password `secret`.
@@ -75,31 +75,6 @@ pub(super) fn assert_limits_by_host(proxy: &Proxy) {
         connection.send(request.as_bytes()).and_then(|()| connection.receive()).expect("an answer")
     });
     assert_eq!(statuses.map(|it| it.status), [200, 429, 200, 429], "{}", proxy.log.text());
-}
-
-/// The limits of the complete example, per day so that nothing refills during a test.
-pub(super) fn example() -> Config {
-    Config::new(&example_limits())
-}
-
-/// The same, with the override that a gateway needs if it sets the key itself.
-pub(super) fn example_with_gateway_key() -> Config {
-    Config::new(&(example_limits() + "[[limit.override]]\nkeys = ['-']\nunlimited = true\n"))
-}
-
-fn example_limits() -> String {
-    block(OVERVIEW, "toml", "example").replace("/min", "/day")
-}
-
-/// Asserts that a gateway whose key is `X-Api-Key` applies both limits of the [`example`].
-#[track_caller]
-pub(super) fn assert_example(proxy: &Proxy) {
-    let mut connection = proxy.connection();
-    let mut passed = |headers: &[(&str, &str)]| {
-        (0..120).filter(|_| connection.request("GET", "/", headers, b"").status == 200).count()
-    };
-    let callers = [&[("X-Api-Key", "alice")][..], &[], &[("X-Api-Key", "invented")]];
-    assert_eq!(callers.map(&mut passed), [100, 120, 80], "{}", proxy.log.text());
 }
 
 /// Asserts that no second line of the key's `header` brings a spent key to the application, which may
@@ -237,4 +212,26 @@ pub(super) fn assert_hanging_up_gains_nothing(proxy: &Proxy, application: &Appli
         let _ = caller.read(&mut [0]);
     }
     assert_eq!(application.take_request_count(), 5);
+}
+
+/// Asserts that a gateway that reports `Content-Length` knows which responses lack the body.
+#[track_caller]
+pub(super) fn assert_only_a_body_counts(start: fn(&Config) -> Option<(Proxy, Node, Application)>) {
+    let config = Config::new(
+        "[[limit]]\nname = 'a'\nrate = '1/d'\nburst = 50001\ncount = { bytes = true }\n",
+    );
+    let Some((proxy, ..)) = &start(&config) else { return };
+    for (method, status) in [("HEAD", 200), ("GET", 304), ("GET", 200)] {
+        let mut caller = TcpStream::connect(proxy.address).expect("it listens");
+        let request = format!(
+            "{method} / HTTP/1.1\r\nHost: a\r\nAnswer-Status: {status}\r\nAnswer-Bytes: 50000\r\n\
+             Answer-Header: Connection: close\r\nConnection: close\r\n\r\n"
+        );
+        caller.write_all(request.as_bytes()).expect("it is sent");
+        let mut response = String::new();
+        caller.read_to_string(&mut response).expect("an answer");
+        assert!(response.starts_with(&format!("HTTP/1.1 {status}")), "{method}: {response}");
+    }
+    let status = |()| proxy.connection().request("GET", "/", &[("Answer-Bytes", "1")], b"").status;
+    assert_eq!([(); 2].map(status), [200, 429]);
 }

@@ -39,8 +39,9 @@ const KEY_LIMITS: &str = "[[limit]]\nname = \"login\"\nendpoint = \"/login\"\nra
                           [[limit]]\nname = \"many\"\nendpoint = \"/many\"\nrate = \"100/day\"\n";
 const LOGIN: &str = "POST /login";
 const LOGIN_BURST: u64 = 5;
-/// After a handover, a node admits its partition quota until it has joined again.
-const LOGIN_OVERSHOOT: u64 = 2;
+/// After a handover, a node admits its partition quota of 2 until it has joined again. Meanwhile, one of the other
+/// two can spend its default overdraft of 1.
+const LOGIN_OVERSHOOT: u64 = 2 + 1;
 /// All nodes try the same user for this long.
 const LOGIN_MS: u64 = 100;
 const MANY: &str = "GET /many";

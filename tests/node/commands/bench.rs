@@ -119,7 +119,7 @@ fn the_shipped_file_holds_on_a_local_cluster() {
     let file = concat!(env!("CARGO_MANIFEST_DIR"), "/cluster.toml");
     fs::copy(file, folder.path().join("cluster.toml")).expect("a writable folder");
     let report = report(folder.path(), &format!("{LIGHT} --html page.html"), 0);
-    assert_eq!(names(&report).len(), 5);
+    assert_eq!(names(&report).len(), 4);
     for limit in report["limits"].as_array().expect("a list") {
         assert_eq!(limit["thresholds"]["denied_percent"], 0.5);
         assert!(number(&limit["honest_checks"]) > 20.0, "{limit:#}");
@@ -204,6 +204,20 @@ fn the_promise_is_for_all_members_of_the_file() {
     let limit = &report["limits"][0];
     let figures = [&limit["promised"]["price"], &limit["thresholds"]["overshoot"]];
     assert_eq!(figures.map(number), [4.0, 0.0]);
+}
+
+#[test]
+fn it_starts_the_members_of_the_file_and_begins_with_a_line_for_each_limit() {
+    let fleet = Fleet::new(&["a", "b"], "[[limit]]\nname = 'only'\nrate = '20/h'");
+    let ended = bench(fleet.folder(), LIGHT);
+    assert!(
+        ended.stdout.starts_with("`only` (20/h burst 20): an exact limiter admits "),
+        "{ended:?}"
+    );
+    assert!(
+        ended.stdout.contains(" on 2 local nodes ") && !ended.stdout.contains("latency"),
+        "{ended:?}"
+    );
 }
 
 #[test]

@@ -48,7 +48,7 @@ fn check_reports_decisions_under_the_shipped_file() {
     let search = check(&node, &["POST /search", "alice"]);
     assert!(search.stdout.starts_with("allowed by `per-key/search`: 19 of 20"), "{search:?}");
     let pro = check(&node, &["GET /", "bob", "--attribute", "plan=pro"]);
-    assert!(pro.stdout.starts_with("allowed by `per-key/pro`: 9999 of 10000"), "{pro:?}");
+    assert!(pro.stdout.starts_with("allowed by `per-key`: 9999 of 10000"), "{pro:?}");
     let login = check(&node, &["POST /login", "bob", "--attribute", "ip=192.0.2.1"]);
     assert!(login.stdout.starts_with("allowed by `login`: 4 of 5"), "{login:?}");
     let health = check(&node, &["/health/live", "alice"]);
@@ -200,8 +200,8 @@ fn validate_and_explain_read_the_shipped_file() {
     let explained = run_in(fixture.folder(), &["explain", "--config", &file]);
     assert_eq!(explained.code, Some(0), "{explained:?}");
     assert!(explained.stdout.contains("100/h sustained, burst 100, one per 36 s"));
-    let one = run_in(fixture.folder(), &["explain", "per-key/pro", "--config", &file]);
-    assert!(one.stdout.contains("attribute `plan` is `pro`"), "{}", one.stdout);
+    let one = run_in(fixture.folder(), &["explain", "per-key/search", "--config", &file]);
+    assert!(one.stdout.contains("POST /search"), "{}", one.stdout);
     assert!(!one.stdout.contains("POST /login"), "{}", one.stdout);
     let unknown = run_in(fixture.folder(), &["explain", "per-kee", "--config", &file]);
     assert_eq!(unknown.code, Some(1));

@@ -3,10 +3,12 @@
 use std::fs::{self, File};
 use std::io::Write;
 use std::path::Path;
+use std::process::Command;
 use std::time::{Duration, UNIX_EPOCH};
 
 use serde_json::{Value, json};
 use testkit::fleet::{left, spend};
+use testkit::process::{finish, rlnode_path};
 use testkit::time::PATIENCE;
 use testkit::{Config, Ended, Fixture, Fleet, HttpConnection, Node, pause, run_in, wait_until};
 
@@ -110,6 +112,7 @@ fn an_export_in_progress_is_not_loaded_even_on_request() {
         assert!(reload.join().expect("it ends").contains("still being written"));
     });
     assert_eq!(left(&node, "ann"), 100);
+    drop(file);
     wait_until("the whole table", PATIENCE, || rows(&node) == written);
     wait_until("a successful reload", PATIENCE, || node.status()["file"]["reloads"] == 1);
 }
@@ -259,7 +262,7 @@ fn usage_lists_every_customer_once_and_only_for_operators() {
 /// An override of a customer whose plan came as an attribute said `done`, and changed nothing.
 #[test]
 fn key_commands_name_the_buckets_that_they_leave_out_or_cover_them() {
-    let pro = "override = [{ name = 'pro', attributes = { plan = 'pro' }, rate = '50/30d' }]";
+    let pro = "override = [{ name = 'pro', attributes = { plan = 'pro' }, absent = 'x', rate = '50/30d' }]";
     let each = "[[limit]]\nname = 'each'\nkey = '{key}:{endpoint}'\nrate = '999/30d'";
     let node = start(&format!("{LIMIT}{pro}\n{each}"), "ann,gold\n");
     let check = ["check", "/", "pia", "--attribute", "plan=pro", "--cost", "20", "--addr"];
@@ -384,4 +387,49 @@ fn only_a_start_accepts_a_scheme_in_a_table_or_list_and_applies_it_to_the_bare_k
         // The failed restart remains a problem.
         assert!(!command(&node, "status --fleet", 1).stdout.contains("no reload succeeds"));
     }
+}
+
+#[test]
+fn a_table_is_not_reloaded_while_its_writer_has_it_open() {
+    let node = start(LIMIT, "ann,pro\nbob,pro\n");
+    let mut file = File::create(node.fixture().folder().join("customers.csv")).expect("file I/O");
+    write!(file, "key,plan\nann,gold\n").expect("file I/O");
+    let error = command(&node, "reload", 1).stderr;
+    assert!(error.contains("still being written"), "{error}");
+    assert_eq!([left(&node, "ann"), left(&node, "bob")], [100, 100]);
+    writeln!(file, "bob,gold").expect("file I/O");
+    drop(file);
+    await_left(&node, "bob", 700);
+}
+
+/// These are the changelog's steps for an override by keys. The limit is short here, because this release cannot
+/// start with such an override in a long one.
+#[test]
+fn the_upgrade_steps_carry_the_usage_of_an_override_over_to_a_plan() {
+    let limit = "[[limit]]\nname = 'monthly'\nrate = '10/20h'\n";
+    let before = "override = [{ name = 'partners', keys = ['ann', 'b c'], rate = '100/30d' }]";
+    let after = "customers = 'customers.csv'\nplan = [{ name = 'partners', rate = '100/30d' }]";
+    let node = start(&format!("{limit}{before}"), "ann,partners\nb c,partners\n");
+    let folder = node.fixture().folder();
+    assert_eq!([spend(&node, "ann", 30), spend(&node, "b c", 7)], [30, 7]);
+    fs::write(folder.join("partners.txt"), "ann\nb c\n").expect("file I/O");
+
+    let changelog = include_str!("../../../CHANGELOG.md");
+    let run_step = |from: &str, until: &str| {
+        let rest = &changelog[changelog.find(from).expect("the step")..];
+        let step = &rest[..rest.find(until).expect("its end")];
+        let script = format!("rlnode() {{ \"$RLNODE\" \"$@\"; }}; set -e -o pipefail; {step}");
+        let mut shell = Command::new("bash");
+        shell.args(["-c", &script]).current_dir(folder);
+        shell.env("RLNODE", rlnode_path()).env("RLNODE_ADDR", node.http_path());
+        let ended = finish(shell);
+        assert_eq!(ended.code, Some(0), "{ended:?}");
+    };
+    run_step("rlnode usage --limit monthly/partners", "`");
+    let file = Config::new(&format!("{limit}{after}")).text();
+    fs::write(node.fixture().config_path(), file).expect("file I/O");
+    command(&node, "reload", 0);
+    assert_eq!(left(&node, "ann"), 100);
+    run_step("jq -r '.usage[] | select(.used > 0) |", "```");
+    assert_eq!([left(&node, "ann"), left(&node, "b c")], [70, 93]);
 }

@@ -7,7 +7,7 @@ use testkit::fleet::{left, spend};
 use testkit::time::PATIENCE;
 use testkit::{Config, Ended, Fixture, Node, run_in};
 
-const LIMITS: &str = "[[limit]]\nname = 'plan'\nrate = '1/day'\nburst = 10\n\
+const LIMITS: &str = "[[limit]]\nname = 'plan'\nrate = '1/h'\nburst = 10\n\
                       [[limit.override]]\nkeys = ['alice', 'bob']\nrate = '1/day'\nburst = 50\n";
 
 fn rlnode(node: &Node, line: &str) -> Ended {

@@ -77,8 +77,8 @@ fn explain_reports_the_ceiling_of_a_running_cluster() {
     assert!(rest.contains("\n  worst found:  "), "{all}");
     let ceiling =
         |node: &Node| node.metrics().sum("rlnode_cluster_ceiling_units", &[("limit", "per-key")]);
-    // 2 x ceil(100 x 13/15) + 1. The round trip adds nothing at this rate.
-    assert_eq!(ceiling(&nodes[0]), 175);
+    // Each of the two peers can hide half a burst.
+    assert_eq!(ceiling(&nodes[0]), 100);
 }
 
 #[test]

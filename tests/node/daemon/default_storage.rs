@@ -8,9 +8,9 @@ use std::sync::Arc;
 use rustix::process::Signal;
 use testkit::fleet::await_connected;
 use testkit::node::STATE_DIRECTORY;
-use testkit::process::skip;
+use testkit::process::{finish, rlnode_in, skip};
 use testkit::time::PATIENCE;
-use testkit::{Config, Fixture, Fleet, Node, run, wait_until};
+use testkit::{Config, Ended, Fixture, Fleet, Node, run, wait_until};
 
 use super::storage::{await_saved, copy_folder, debit_each, files, left_of_each, limits, operate};
 
@@ -163,20 +163,43 @@ fn another_user_cannot_plant_a_folder_in_a_public_one() {
     assert!(!operate(&node, &["bans"]).contains("alice"));
 }
 
+/// A node of `fleet` that runs without `[cluster]`, and the text of its file with that table.
+fn start_standalone(fleet: &Fleet) -> (Node, Vec<u8>) {
+    let fixture = fleet.fixture("a");
+    let of_member = fs::read(fixture.config_path()).expect("file I/O");
+    let standalone = Config::new(&limits()).listen("unix = 'a.sock'");
+    fs::write(fixture.config_path(), standalone.text()).expect("file I/O");
+    (start(&fixture), of_member)
+}
+
+/// Runs `rlnode` in the folder of `fleet`, like its node without a state directory.
+fn beside(fleet: &Fleet, words: &str) -> Ended {
+    let mut command = rlnode_in(fleet.folder(), &Vec::from_iter(words.split(' ')));
+    command.env(STATE_DIRECTORY, "");
+    finish(command)
+}
+
 #[test]
-fn a_standalone_node_becomes_a_member_without_a_problem() {
-    for (is_handover, is_used) in [(false, false), (false, true), (true, false), (true, true)] {
+fn a_standalone_node_becomes_a_member_with_its_usage() {
+    for (is_handover, used) in [(false, 0), (false, 1), (true, 0), (true, 1)] {
         let fleet = Fleet::new(&["a"], &limits());
-        let fixture = fleet.fixture("a");
-        let of_member = fs::read(fixture.config_path()).unwrap();
-        let standalone = Config::new(&limits()).listen("unix = 'a.sock'");
-        fs::write(fixture.config_path(), standalone.text()).unwrap();
-        let mut node = start(&fixture);
-        if is_used {
-            debit_each(&node, 1);
+        let (fixture, (mut node, of_member)) = (fleet.fixture("a"), start_standalone(&fleet));
+        if used > 0 {
+            debit_each(&node, used);
         }
         await_saved(&node);
         fs::write(fixture.config_path(), of_member).unwrap();
+        if used > 0 {
+            for refused in [beside(&fleet, "validate --node a"), node.try_restart()] {
+                assert!(
+                    refused.code == Some(1) && refused.stderr.contains("cert init"),
+                    "{refused:?}"
+                );
+            }
+            let init = beside(&fleet, "cert init --force --node a");
+            assert!(init.stdout.contains("keeps its usage"), "{init:?}");
+            fleet.run_cert(&["cert", "issue", "--force", "--node", "a"]);
+        }
         if is_handover {
             node.restart();
         } else {
@@ -188,10 +211,44 @@ fn a_standalone_node_becomes_a_member_without_a_problem() {
         node.end(Signal::TERM);
 
         let node = start(&fixture);
-        assert_eq!(left_of_each(&node), [6_000; 6]);
-        assert_eq!(node.status()["storage"]["damaged_files"], 0);
-        assert_eq!(kept_files(&fleet.folder().join("cluster.a.usage")) > 0, is_used);
+        assert_eq!(left_of_each(&node), [6_000 - used; 6]);
+        assert_eq!(kept_files(&fleet.folder().join("cluster.a.usage")), 0);
     }
+}
+
+#[test]
+fn a_member_that_starts_with_another_secret_serves_and_leaves_the_standalone_usage() {
+    let fleet = Fleet::new(&["a"], &limits());
+    let (fixture, (node, of_member)) = (fleet.fixture("a"), start_standalone(&fleet));
+    debit_each(&node, 4_000);
+    node.stop();
+    fs::write(fixture.config_path(), of_member).unwrap();
+    let node = start(&fixture);
+    debit_each(&node, 1);
+    await_error(&node, "cert init");
+    node.end(Signal::TERM);
+
+    assert_eq!(beside(&fleet, "cert init --force --node a").code, Some(0));
+    fleet.run_cert(&["cert", "issue", "--force", "--node", "a"]);
+    // The node may get another name in the same step.
+    let [own, former] = ["a", "old"].map(|it| fleet.folder().join(format!("cluster.{it}.usage")));
+    fs::rename(own, former).unwrap();
+    assert_eq!(left_of_each(&start(&fixture)), [6_000; 6]);
+}
+
+#[test]
+fn a_standalone_node_finds_its_folder_under_a_new_name_and_beside_a_new_state_directory() {
+    let fixture = bare();
+    let node = start(&fixture);
+    debit_each(&node, 4_000);
+    node.stop();
+    fs::rename(fixture.folder().join(FOLDER), fixture.folder().join("cluster.old.usage")).unwrap();
+    assert_eq!(left_of_each(&start(&fixture)), [6_000; 6]);
+
+    let node = spawn(&fixture, "rlnode").await_ready();
+    debit_each(&node, 1_000);
+    node.stop();
+    assert_eq!(left_of_each(&spawn(&fixture, "agent:rlnode").await_ready()), [9_000; 6]);
 }
 
 /// A stop and start lifted all bans. A restart kept even those of keyed hashes, which no longer
@@ -208,7 +265,9 @@ fn a_node_that_gains_or_loses_its_cluster_keeps_the_bans_that_still_match() {
         fs::write(fixture.config_path(), before).unwrap();
         let mut node = start(&fixture);
         let long = "k".repeat(2_000);
-        for key in ["mallory", "forgiven", "masked-0123456789abcdef", &long] {
+        // A standalone node does not give up the bans that need its secret.
+        let keys = ["mallory", "forgiven", "masked-0123456789abcdef", &long];
+        for key in &keys[..if is_member { 4 } else { 2 }] {
             operate(&node, &["ban", key]);
         }
         operate(&node, &["ban", "--ip", "192.0.2.0/24"]);
@@ -257,12 +316,10 @@ fn clones_of_a_member_join_and_count_its_usage_once() {
 #[cfg(feature = "lab")]
 fn the_nodes_of_a_load_test_leave_nothing_behind() {
     let fixture = Fixture::new(&Config::of_rate("100/h"));
-    let mut command = testkit::process::rlnode_in(
-        fixture.folder(),
-        &["bench", "--config", "cluster.toml", "--duration", "1s"],
-    );
+    let mut command =
+        rlnode_in(fixture.folder(), &["bench", "--config", "cluster.toml", "--duration", "1s"]);
     command.env(STATE_DIRECTORY, fixture.folder());
-    let ended = testkit::process::finish(command);
+    let ended = finish(command);
     assert!(ended.code.is_some_and(|code| code < 2), "{ended:?}");
     assert_eq!(files(fixture.folder()), [fixture.config_path()]);
 }

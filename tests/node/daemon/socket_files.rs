@@ -157,10 +157,10 @@ fn mode_and_group_are_as_the_file_says_whatever_the_umask() {
     }
 }
 
-/// PR-13: by default, only the node's user may connect.
+/// PR-13: unless a port gives all local users the same rights, only the node's user may connect.
 #[test]
-fn sockets_are_private_by_default() {
-    let fixture = Fixture::new(&config());
+fn sockets_are_private_if_the_ports_are() {
+    let fixture = Fixture::new(&config().top("access.anonymous = ['read']"));
     let command = fixture.command_after("umask 000");
     let node = Node::spawn(fixture, command);
     for path in [node.stream_path(), node.seqpacket_path(), node.http_path()] {

@@ -68,7 +68,8 @@ fn users_log_in_while_all_keys_of_a_flood_get_blocked() {
 
 #[test]
 fn a_flood_of_heavy_keys_locks_nobody_out_and_spares_listed_ones() {
-    let listed = "[[limit.override]]\nkeys = ['listed-0']\nrate = '10/30d'\n";
+    let listed =
+        "[[limit.override]]\nname = 'listed'\nkeys = ['listed-0']\nabsent = 'x'\nrate = '10/30d'\n";
     let (node, mut client) = start(&format!("{MONTH}{listed}"));
     assert_eq!(calls(&mut client, ("listed", 1), 1), 1);
     assert_eq!(calls(&mut client, ("flood", 10 * TABLE), 6), 10 * TABLE);

@@ -40,7 +40,7 @@ rate = "100/30d"
 name = "user"
 endpoint = "/user"
 rate = "100/30d"
-override = [{ ips = ["10.0.0.0/8", "::1"], rate = "100/30d" }]
+override = [{ name = "inside", ips = ["10.0.0.0/8", "::1"], rate = "100/30d" }]
 "#;
 
 fn command(node: &Node, line: &str) -> Ended {
@@ -66,7 +66,7 @@ fn every_key_command_takes_a_row_of_top() {
         (pair, "pair", "2001:db8::/64:a:ann"),
         ("/page/7 k", "page", "/page/7"),
         ("/ k --attribute ip=203.0.113.5", "cloud", "*"),
-        ("/user ann --attribute ip=10.1.2.3", "user/~1", "ann"),
+        ("/user ann --attribute ip=10.1.2.3", "user/inside", "ann"),
     ] {
         output(&node, &format!("check {call} --cost 10"));
         let top = output(&node, "top");

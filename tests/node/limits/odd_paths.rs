@@ -1,11 +1,6 @@
-//! The checks of the older recipes count under each reading of their path.
+//! The checks of `/v1/auth` and Envoy's descriptors count under each reading of their path.
 
-use std::io::Write;
-use std::os::unix::net::UnixStream;
-
-use testkit::client::read_frame;
-use testkit::{Config, Node, check, run_in};
-use wire::{RequestWriter, ServerFrame, decode_reply};
+use testkit::{Config, Node, run_in};
 
 use crate::grpc::{Descriptor, GrpcClient, call};
 
@@ -20,7 +15,7 @@ const ENVOY: &str = "envoy = '127.0.0.1:0'";
 
 /// Whether a request for a path passes.
 type Recipe = fn(&Node, &str) -> bool;
-const RECIPES: [Recipe; 3] = [auth_request, lua, descriptors];
+const RECIPES: [Recipe; 2] = [auth_request, descriptors];
 
 fn start(limits: &str) -> Node {
     Node::start(&Config::new(limits).listen(ENVOY))
@@ -36,21 +31,6 @@ fn auth_request(node: &Node, path: &str) -> bool {
     let status = node.connection().request("GET", "/v1/auth?deny=403", &headers, b"").status;
     assert!([200, 403].contains(&status), "{path}: {status}");
     status == 200
-}
-
-fn lua(node: &Node, path: &str) -> bool {
-    let endpoint = format!("GET {path}");
-    let mut frame = Vec::new();
-    let mut writer = RequestWriter::new(&mut frame, 1);
-    writer.want_headers(true);
-    let request = check(&endpoint, "k").with_attribute(b"path-ignores", b"all");
-    writer.check(&request, None).expect("a valid check");
-    writer.finish();
-    let mut stream = UnixStream::connect(node.stream_path()).expect("the node listens");
-    stream.write_all(&frame).expect("it is open");
-    let reply = read_frame(&mut stream).expect("a reply");
-    let Ok(ServerFrame::Reply(reply)) = decode_reply(&reply) else { panic!("no reply") };
-    reply.answers().next().expect("an answer").expect("a decision").allowed
 }
 
 fn descriptors(node: &Node, path: &str) -> bool {
@@ -114,9 +94,9 @@ fn the_status_names_each_path_that_is_denied_or_would_be() {
     ];
     for (config, path, effect) in cases {
         let node = Node::start(&config.listen(ENVOY));
-        assert_eq!(RECIPES.map(|passes| passes(&node, path)), [effect == "would not pass"; 3]);
+        assert_eq!(RECIPES.map(|passes| passes(&node, path)), [effect == "would not pass"; 2]);
         let status = printed(&node, &["status"]);
-        let line = status.lines().find(|line| line.contains("ambiguous: 3 requests"));
+        let line = status.lines().find(|line| line.contains("ambiguous: 2 requests"));
         let shown = path.split_inclusive(';').next().expect("it has a part");
         assert!(line.is_some_and(|it| it.contains(effect) && it.ends_with(shown)), "{status}");
         let fleet = printed(&node, &["status", "--fleet"]);
@@ -144,7 +124,7 @@ fn a_suspended_customer_is_denied_under_every_spelling() {
         "[[limit]]\nname = 'a'\nrate = '9/h'\ncustomers = {table:?}\ndeny_in_overrides = true\n\
          override = [{{ endpoint = '/b', rate = '1/h' }}]\n"
     ));
-    assert_eq!(RECIPES.map(|passes| passes(&node, "/b;x")), [false; 3]);
+    assert_eq!(RECIPES.map(|passes| passes(&node, "/b;x")), [false; 2]);
 }
 
 #[test]

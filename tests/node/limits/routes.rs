@@ -1,6 +1,6 @@
 //! Keys with a segment of the path, or with the pattern that matched.
 
-use testkit::{Config, Listener, Node, check, run};
+use testkit::{Config, Fixture, Listener, Node, check, run};
 
 const MESSAGES: &str = "[[limit]]\nname = 'messages'\nendpoint = 'POST /channels/{channel}/messages'\n\
                         key = '{ip}:{channel}'\nrate = '2/h'\n";
@@ -143,4 +143,37 @@ fn an_operator_resets_the_bucket_of_a_path() {
     let reset = run(&[&["key", "reset", "--addr", &address][..], &bucket].concat());
     assert_eq!(reset.code, Some(0), "{reset:?}");
     assert_eq!(statuses(&node, [path; 3]), [200, 200, 429]);
+}
+
+#[test]
+fn rows_lists_and_commands_take_an_id_from_the_path_as_the_database_has_it() {
+    let limit = "[[limit]]\nname = 'a'\nendpoint = '/users/{user}'\nkey = '{user}'\nrate = '1/h'\n\
+                 customers = 'customers.csv'\n\
+                 override = [{ keys = ['Team Blue', 'Öl'], deny = true }]\n";
+    let fixture = Fixture::new(&Config::new(limit));
+    let table = "key,rate\nAbC9xQ,2/h\nauth0|123,2/h\na@B.com,2/h\n";
+    std::fs::write(fixture.folder().join("customers.csv"), table).expect("file I/O");
+    let node = fixture.start();
+    let address = node.http_path().display().to_string();
+    let command = |words: &[&str]| {
+        let ended = run(&[words, &["--limit", "a", "--addr", &address]].concat());
+        assert_eq!(ended.code, Some(0), "{ended:?}");
+        ended.stdout
+    };
+    for (id, path) in [("AbC9xQ", "GET /users/AbC9xQ"), ("auth0|123", "GET /users/auth0%7C123")] {
+        assert_eq!(statuses(&node, [path; 3]), [200, 200, 429], "{id}");
+        let listed = command(&["usage", "--csv"]).replace('"', "");
+        assert!(listed.contains(&format!("\n{id},a,,counted,2,2,0,")), "{listed}");
+        assert!(command(&["key", "peek", id]).contains("0 of 2"));
+        command(&["key", "reset", id]);
+        assert_eq!(forward(&node, path, &[]), 200, "{id}");
+        command(&["key", "override", id, "--deny"]);
+        assert_ne!(forward(&node, path, &[]), 200, "{id}");
+    }
+    let plain = check("/users/a%40B.com", "k");
+    assert_eq!(node.client(Listener::Stream).decide(&plain).remaining, Some(1));
+    assert!(command(&["usage", "--csv"]).contains("a@B.com,a,,counted,2,1,1,"));
+    for path in ["GET /users/Team%20Blue", "GET /users/%C3%96l"] {
+        assert_ne!(forward(&node, path, &[]), 200, "{path}");
+    }
 }

@@ -12,6 +12,7 @@ pub(crate) mod headers;
 mod http_edges;
 mod http_request;
 mod isolation;
+mod middleware;
 mod protocol;
 mod redis;
 mod spoe;

@@ -199,7 +199,8 @@ fn an_invalid_check_gets_its_own_status() {
     let twice: Vec<(&[u8], &[u8])> = vec![(b"a", b"1"), (b"a", b"2")];
     let faulty = [
         (1, Record { op: 0, ..fine.clone() }),
-        (1, Record { op: 11, ..fine.clone() }),
+        (1, Record { op: 12, ..fine.clone() }),
+        (11, Record { op: 11, ..fine.clone() }),
         (11, Record { op: 9, ..fine.clone() }),
         (10, Record { op: 5, ..fine.clone() }),
         (10, Record { op: 7, trailing: &[0; 5], ..fine.clone() }),

@@ -175,7 +175,9 @@ fn in_flight<'c>(runtime: &'c Runtime, call: impl AsyncFn(&str) + 'c) -> Run<'c>
 }
 
 fn http_request(key: &str) -> http::Request<()> {
-    http::Request::builder().header(KEY_HEADER, key).body(()).expect("the key is a valid header")
+    let request =
+        http::Request::builder().extension(std::net::SocketAddr::from(([10, 0, 0, 1], 1)));
+    request.header(KEY_HEADER, key).body(()).expect("the key is a valid header")
 }
 
 async fn application(_: http::Request<()>) -> Result<http::Response<String>, Infallible> {

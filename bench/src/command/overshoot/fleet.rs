@@ -17,8 +17,7 @@ use crate::traffic::LoadTarget;
 /// Memory of each node for its tables, in MiB: far more than the keys of a run take.
 const MEMORY_MIB: u64 = 64;
 const MS_PER_S: u64 = 1000;
-/// It is balanced, like the simulator's limit that a run is compared with.
-const LIMIT: &str = "[[limit]]\nname = 'overshoot'\noverdraft = 0\n";
+const LIMIT: &str = "[[limit]]\nname = 'overshoot'\n";
 
 /// The configuration of the nodes.
 #[derive(Clone, Copy, Debug)]
@@ -31,6 +30,8 @@ pub(super) struct NodesConfig<'o> {
     pub(super) algorithm: SimAlgorithm,
     /// The limit across all nodes. A window admits the burst and lasts burst / rate.
     pub(super) limit: LimitParameters,
+    /// Whether the limit has no overdraft, instead of the default one.
+    pub(super) is_balanced: bool,
     /// The sync interval.
     pub(super) interval: Duration,
     /// The faults to inject.
@@ -103,6 +104,7 @@ impl OvershootNodes {
     /// # Errors
     /// Fails if the cluster does not form.
     pub(super) fn cluster(config: &NodesConfig<'_>) -> Result<Self, BenchError> {
+        let mode = if config.is_balanced { "overdraft = 0\n" } else { "" };
         Self::new(LocalCluster::start(&LocalClusterConfig {
             program: config.program,
             pins: None,
@@ -111,7 +113,7 @@ impl OvershootNodes {
             memory_mib: MEMORY_MIB,
             optional: &[],
             cluster: &format!("sync_interval = '{}ms'\n", config.interval.as_millis()),
-            limits: &format!("{LIMIT}{}", quota_text(config.algorithm, config.limit)),
+            limits: &format!("{LIMIT}{mode}{}", quota_text(config.algorithm, config.limit)),
         })?)
     }
 
@@ -248,6 +250,7 @@ mod tests {
             members: 3,
             algorithm: SimAlgorithm::TokenBucket,
             limit: LimitParameters { per_s: 1000, burst: 5 },
+            is_balanced: false,
             interval: Duration::from_millis(200),
             faults,
             seed: 1,
@@ -263,7 +266,7 @@ mod tests {
             assert!(text(3, node).ends_with(&format!("rate = '1000/3s'\nburst = {burst}\n")));
         }
         assert!(text(10, 4).ends_with("burst = 1\n"));
-        assert!(text(10, 5).ends_with("name = 'overshoot'\noverdraft = 0\ndeny = true\n"));
+        assert!(text(10, 5).ends_with("name = 'overshoot'\ndeny = true\n"));
     }
 
     #[test]

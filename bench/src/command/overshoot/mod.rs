@@ -45,6 +45,7 @@ pub(crate) fn run(options: &OvershootOptions) -> Result<OvershootReport, BenchEr
         members: spec.members,
         algorithm: spec.algorithm,
         limit: spec.limit,
+        is_balanced: options.balanced,
         interval: options.interval,
         faults: &faults,
         seed: options.seed,

@@ -80,6 +80,9 @@ pub(crate) struct OvershootOptions {
     #[arg(long, default_value_t = 1, value_name = "N",
           value_parser = clap::value_parser!(u64).range(1..=RUNS_MAX))]
     pub(crate) runs: u64,
+    /// Give the limit no overdraft, instead of the default one
+    #[arg(long)]
+    pub(crate) balanced: bool,
     /// The nodes' `sync_interval`: 10ms to 10s
     #[arg(long, default_value = "200ms", value_name = "TIME", value_parser = parse_interval)]
     pub(crate) interval: Duration,

@@ -12,11 +12,22 @@ type Frame struct {
 	number int
 }
 
-// A Record is one check or settlement. Op is its name in lower case, such as "commit".
+// A Record is one check, settlement, forwarded request or report. Op is its name in lower case, such as "commit".
 type Record struct {
 	Op, Key, Endpoint string
 	Attributes        map[string]string
 	Costs             map[string]uint64
+
+	Mode                          byte
+	ListID                        uint32 `json:"list_id"`
+	Method, Target, Address, Host string
+	KeyHeader                     string `json:"key_header"`
+	Notes, Headers                [][2]string
+
+	Token      string
+	HTTPStatus int    `json:"http_status"`
+	BodyBytes  int    `json:"body_bytes"`
+	GRPCStatus string `json:"grpc_status"`
 }
 
 // An Answer has a Status, Settled, or the arguments of `decision` in frames.py.
@@ -36,6 +47,15 @@ type Answer struct {
 	Granted       []uint64 `json:"granted"`
 	TTLMillis     uint32   `json:"ttl_ms,omitempty"`
 	Headers       []string `json:"headers"`
+
+	HTTPStatus int      `json:"http_status,omitempty"`
+	Token      string   `json:"token,omitempty"`
+	Statuses   []int    `json:"statuses,omitempty"`
+	NeedsBytes bool     `json:"needs_bytes,omitempty"`
+	Detail     string   `json:"detail,omitempty"`
+	Lines      []string `json:"lines,omitempty"`
+	ListID     uint32   `json:"list_id,omitempty"`
+	Names      []string `json:"names,omitempty"`
 }
 
 // Settled answers a settlement. Unknown has a bit for each cost that no limit counts.

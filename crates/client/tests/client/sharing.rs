@@ -317,12 +317,14 @@ async fn no_call_takes_an_answer_from_a_short_or_malformed_reply() {
 #[tokio::test]
 async fn under_load_peeks_decide_the_checks_of_a_lost_frame() {
     let node = after_first(Kind::Seqpacket, |listener| {
-        assert_eq!(keys(&listener.receive_shared()).len(), 16);
+        listener.serve_frames(&[1, 1, 1, 16]);
+        assert_eq!(keys(&listener.receive_calls()).len(), 16);
         listener.serve_peeks();
     });
     let client = connect(&node).await;
-    // The calls that travel alone stay in progress, so the client is loaded until the last one ends.
-    let _company = company(&client);
+    // Each lost call times out by itself. Even the last one finds the client loaded, since these stay in progress.
+    let _company = [(); 6].map(|()| company(&client));
+    client.check(&request("0")).await.expect("an answer");
     assert_answered(&burst(&client, 16).await);
     client.peek(&request(LAST)).await.expect("an answer");
     node.finish();

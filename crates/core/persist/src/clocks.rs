@@ -24,9 +24,13 @@ impl HostClocks {
     /// The time that has passed since `earlier`. Within one boot the wall clock does not matter.
     /// After a reboot it is all there is, and a clock that went back counts as no time.
     pub(crate) fn since(self, earlier: Self) -> u64 {
+        self.within_boot_since(earlier).unwrap_or(self.unix_ns.saturating_sub(earlier.unix_ns))
+    }
+
+    /// The time that has passed since `earlier`, unless the machine has rebooted.
+    pub(crate) fn within_boot_since(self, earlier: Self) -> Option<u64> {
         let is_same_boot = self.boot_id != 0 && self.boot_id == earlier.boot_id;
-        let within_boot = self.boot_ns.checked_sub(earlier.boot_ns).filter(|_| is_same_boot);
-        within_boot.unwrap_or(self.unix_ns.saturating_sub(earlier.unix_ns))
+        self.boot_ns.checked_sub(earlier.boot_ns).filter(|_| is_same_boot)
     }
 }
 

@@ -1,6 +1,6 @@
 //! Encodes the values of the HTTP headers `RateLimit` and `RateLimit-Policy`.
 //!
-//! Both are structured field lists (RFC 9651), as draft-ietf-httpapi-ratelimit-headers-10 defines
+//! Both are structured field lists (RFC 9651), as draft-ietf-httpapi-ratelimit-headers defines
 //! them. The limiter chooses the limits and computes their times.
 
 use limiter::internals::{DEFAULT_UNIT, ServiceLimit};
@@ -11,6 +11,15 @@ pub const INTEGER_MAX: u64 = 999_999_999_999_999;
 /// An item with a name of ordinary length fits in this, so its list need not grow.
 const ITEM_BYTES_USUAL: usize = 64;
 const NS_PER_S: u64 = 1_000_000_000;
+
+/// The revision of the draft, which names the parameters of `RateLimit`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Revision {
+    /// The units left are `r`, and the seconds until there are more are `t`.
+    Draft10,
+    /// They are `a` and `w`.
+    Draft12,
+}
 
 /// The values of both headers, in printable ASCII. An empty value means that there is no header.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -37,11 +46,17 @@ impl RateLimitFields {
     /// Encodes the first of `limits`, as many as fit in `bytes_max` for both values together.
     #[doc(hidden)]
     pub fn new(limits: &[ServiceLimit<'_>], bytes_max: usize) -> Self {
+        Self::in_revision(Revision::Draft10, limits, bytes_max)
+    }
+
+    /// Like [`Self::new`], with the parameters of `revision`.
+    #[doc(hidden)]
+    pub fn in_revision(revision: Revision, limits: &[ServiceLimit<'_>], bytes_max: usize) -> Self {
         let list = || String::with_capacity(limits.len() * ITEM_BYTES_USUAL);
         let mut fields = Self { state: list(), policy: list(), hides_quota: false };
         for limit in limits {
             let (state_end, policy_end) = (fields.state.len(), fields.policy.len());
-            fields.push(limit);
+            fields.push(revision, limit);
             if fields.state.len() + fields.policy.len() > bytes_max {
                 fields.state.truncate(state_end);
                 fields.policy.truncate(policy_end);
@@ -51,7 +66,7 @@ impl RateLimitFields {
         fields
     }
 
-    fn push(&mut self, limit: &ServiceLimit<'_>) {
+    fn push(&mut self, revision: Revision, limit: &ServiceLimit<'_>) {
         let Self { state, policy, .. } = self;
         let start = state.len();
         if start > 0 {
@@ -59,8 +74,12 @@ impl RateLimitFields {
         }
         push_quoted(state, limit.limit_name);
         policy.push_str(&state[start..]);
-        push_integer(state, ";r=", Some(limit.remaining));
-        push_integer(state, ";t=", limit.more_after.and_then(Wait::to_secs));
+        let [remaining, more_after] = match revision {
+            Revision::Draft10 => [";r=", ";t="],
+            Revision::Draft12 => [";a=", ";w="],
+        };
+        push_integer(state, remaining, Some(limit.remaining));
+        push_integer(state, more_after, limit.more_after.and_then(Wait::to_secs));
         push_integer(policy, ";q=", Some(quota_of(limit)));
         match limit.unit.as_str() {
             DEFAULT_UNIT => {}

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use limiter::Quota;
-use limiter::internals::bound::{Circumstances, ceiling_with};
+use limiter::internals::bound::{Circumstances, ceiling_with, hidden_max};
 use limiter::internals::{Leeway, RoundTrip};
 
 use crate::wait::wait_needed;
@@ -67,15 +67,21 @@ impl ClusterProfile {
         Some(ceiling_with(&circumstances, leeway))
     }
 
-    /// The most late members that the others can skip. Those must remain a majority.
-    pub(crate) fn skippable(&self) -> usize {
-        self.members.saturating_sub(1) / 2
+    /// Returns the most units that a key gets at once under a limit of `capacity` units, if the cluster
+    /// exceeds that by `overshoot` while no member is skipped.
+    pub fn most_at_once(
+        &self,
+        leeway: Leeway,
+        capacity: u64,
+        overshoot: u64,
+        skips_late_peers: bool,
+    ) -> u64 {
+        // The others must remain a majority, and each skipped member can add its share.
+        let skipped = if skips_late_peers { self.members.saturating_sub(1) / 2 } else { 0 };
+        let of_skipped = capacity.div_ceil(2).saturating_mul(skipped as u64);
+        let hidden = hidden_max(self.members, capacity, leeway);
+        capacity.saturating_add(overshoot.saturating_add(of_skipped).min(hidden))
     }
-}
-
-/// The most units that a member can admit beyond the ceiling while its peers skip it.
-pub(crate) fn excess_of_skipped(burst: u64) -> u64 {
-    burst.div_ceil(2)
 }
 
 #[cfg(test)]

@@ -1,8 +1,15 @@
 //! Reads dates and times in `strptime` layouts. The caller lists the layouts that it accepts.
 
+use std::borrow::Cow;
+
 use jiff::civil::{Date, Time};
 use jiff::fmt::strtime::{self, BrokenDownTime};
 use jiff::tz::Offset;
+
+/// Replaces each Unicode space by a plain one. Some locales write a narrow one before `AM`.
+pub fn with_plain_spaces(text: &str) -> Cow<'_, str> {
+    if text.is_ascii() { text.into() } else { text.replace(char::is_whitespace, " ").into() }
+}
 
 /// Each date that `text` begins with under one of `layouts`, with the text of its time.
 ///

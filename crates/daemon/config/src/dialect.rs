@@ -11,17 +11,24 @@ pub enum Dialect {
     /// The same with `-Reset` in seconds from now.
     XRateLimitDelta,
     /// `RateLimit` and `RateLimit-Policy` as structured field lists, following
-    /// draft-ietf-httpapi-ratelimit-headers from revision 08.
+    /// draft-ietf-httpapi-ratelimit-headers from revision 08 to 11.
     RateLimit,
     /// `RateLimit-Limit`, `-Remaining`, `-Reset` in seconds from now, and `RateLimit-Policy`,
     /// following the same draft up to revision 06.
     RateLimit06,
+    /// Like [`Self::RateLimit`], with the parameters of revision 12.
+    RateLimit12,
 }
 
 impl Dialect {
     /// Every dialect.
-    pub const ALL: [Self; 4] =
-        [Self::XRateLimit, Self::XRateLimitDelta, Self::RateLimit, Self::RateLimit06];
+    pub const ALL: [Self; 5] = [
+        Self::XRateLimit,
+        Self::XRateLimitDelta,
+        Self::RateLimit,
+        Self::RateLimit06,
+        Self::RateLimit12,
+    ];
 
     /// The name of the dialect in the configuration.
     pub fn as_str(self) -> &'static str {
@@ -30,17 +37,14 @@ impl Dialect {
             Self::XRateLimitDelta => "x-ratelimit-delta",
             Self::RateLimit => "ratelimit",
             Self::RateLimit06 => "ratelimit-06",
+            Self::RateLimit12 => "ratelimit-12",
         }
     }
 
-    /// The dialect that uses the same header names with a different meaning.
-    pub fn conflicting(self) -> Self {
-        match self {
-            Self::XRateLimit => Self::XRateLimitDelta,
-            Self::XRateLimitDelta => Self::XRateLimit,
-            Self::RateLimit => Self::RateLimit06,
-            Self::RateLimit06 => Self::RateLimit,
-        }
+    /// Whether `other` uses the same header names, which it would give another meaning.
+    pub fn conflicts_with(self, other: Self) -> bool {
+        let is_legacy = |it| matches!(it, Self::XRateLimit | Self::XRateLimitDelta);
+        self != other && is_legacy(self) == is_legacy(other)
     }
 
     const fn bit(self) -> u8 {
@@ -65,6 +69,11 @@ impl Dialects {
     /// Whether the set contains `dialect`.
     pub fn has(self, dialect: Dialect) -> bool {
         self.0 & dialect.bit() != 0
+    }
+
+    /// Whether a dialect of the set has the header `RateLimit`, which lists the request's limits.
+    pub fn lists_limits(self) -> bool {
+        self.has(Dialect::RateLimit) || self.has(Dialect::RateLimit12)
     }
 }
 

@@ -8,9 +8,10 @@
 //! | module | responsibility |
 //! |---|---|
 //! | [`diff`] | what a new file would change, and whose usage it would lose |
-//! | `explain`, `write` | the text of `rlnode explain`; compiled limits as a file again |
+//! | `explain` | the text of `rlnode explain` |
 //! | [`public`] | errors and warnings without the file's values, for the log and for non-operators |
 //! | `file` | the whole file: its top level, the resulting [`Config`], and what a reload changes |
+//! | `write` | compiled limits as a file again |
 //! | `customers` | a limit's table of customers, from CSV |
 //! | `lint` | errors and warnings about a policy that does not limit what it should |
 //! | `warnings`, `unmatchable`, `unreachable` | warnings about a valid file |
@@ -55,7 +56,7 @@ pub use explain::{
     worst_overshoot,
 };
 pub use file::{
-    Bundle, Config, FILE_BYTES_MAX, LimitNeeds, LiveSettings, load, open_table, parse,
+    Bundle, Config, DAY_NS_MIN, FILE_BYTES_MAX, LimitNeeds, LiveSettings, load, open_table, parse,
     parse_with_lists, parse_written, read, read_customers, read_customers_from, read_list,
     read_table,
 };

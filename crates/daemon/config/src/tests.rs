@@ -43,6 +43,7 @@ mod host;
 mod lints;
 mod list_conflicts;
 mod lockouts;
+mod long_quotas;
 mod messages;
 mod named_plans;
 mod odd_requests;
@@ -252,13 +253,31 @@ fn every_setting_is_read() {
     assert_eq!(settings.override_lines[0], line_of("[[limit.override]]"));
 }
 
+/// nginx could not open the socket of `init`'s file, and passed every request.
+#[test]
+fn the_sockets_are_open_only_beside_a_port_with_the_same_rights() {
+    for (settings, mode) in [
+        ("listen.udp = false", 0o666),
+        ("listen.http = false\naccess.anonymous = ['check']", 0o666),
+        ("listen.http = false", DEFAULT_UNIX_MODE),
+        ("listen = { http = false, udp = false }\naccess.anonymous = ['check']", DEFAULT_UNIX_MODE),
+        ("listen.udp = false\naccess.anonymous = ['read']", DEFAULT_UNIX_MODE),
+        ("listen.udp = false\ncaller = [{ name = 'a', token_file = 'a' }]", DEFAULT_UNIX_MODE),
+        ("listen.unix_mode = 0o600", DEFAULT_UNIX_MODE),
+        ("listen = { unix_mode = 0o660, unix_group = 'www' }", 0o660),
+    ] {
+        let unix = accepted(&format!("{settings}\n{ONE_LIMIT}")).listen.unix;
+        assert_eq!(unix.expect("a unix socket").mode, mode, "{settings}");
+    }
+}
+
 #[test]
 fn absent_settings_have_their_documented_defaults() {
     let config = accepted(ONE_LIMIT);
     assert_eq!(config.listen.udp, [DEFAULT_UDP.parse().expect("an address")]);
     assert_eq!(config.listen.http, [DEFAULT_HTTP.parse().expect("an address")]);
     let unix = config.listen.unix.expect("a unix socket");
-    assert_eq!((unix.mode, unix.group), (DEFAULT_UNIX_MODE, None));
+    assert_eq!((unix.mode, unix.group), (0o666, None));
     assert_eq!(config.memory, MemoryConfig::default());
     assert_eq!(config.audit, None);
     assert!(!config.live.show_keys);

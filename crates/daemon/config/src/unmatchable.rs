@@ -4,7 +4,7 @@
 //! gives a position instead.
 
 use std::borrow::Cow;
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
 
 use compact::SortedMap;
@@ -72,7 +72,8 @@ pub(crate) struct RowDoubts<'l> {
     overridden: HashSet<Cow<'l, [u8]>>,
     /// Where a forwarded request has the value that the rows list.
     source: Option<&'l Source>,
-    is_folded: bool,
+    /// The rows so far in lower case, if a forwarded request has its key so.
+    folded: Option<HashMap<String, String>>,
     doubts: Doubts,
 }
 
@@ -84,12 +85,11 @@ impl<'l> RowDoubts<'l> {
         let by_key_alone = selectors.filter(|it| it.has_only_keys());
         let overridden =
             by_key_alone.flat_map(|it| it.keys()).map(|key| normal(limit, key)).collect();
-        let is_folded = is_folded_segment(limit, request);
         Self {
             keys: LimitKeys::new(limit),
             overridden,
             source,
-            is_folded,
+            folded: is_folded_segment(limit, request).then(HashMap::new),
             doubts: Doubts::default(),
         }
     }
@@ -101,7 +101,8 @@ impl<'l> RowDoubts<'l> {
         let doubt = doubt.or_else(|| never_read(self.source?, key));
         let doubt =
             doubt.or_else(|| short_scheme(key).filter(|_| self.keys.limit.key() == "{key}"));
-        let doubt = doubt.or_else(|| unfolded(key).filter(|_| self.is_folded));
+        let twin = self.folded.as_mut().and_then(|it| it.insert(key.to_lowercase(), key.into()));
+        let doubt = doubt.or(twin.filter(|it| it != key).map(|_| TWIN));
         self.doubts.add(line, doubt.or(is_overridden.then_some(OVERRIDDEN)));
     }
 
@@ -240,17 +241,9 @@ fn start_remedy(endpoint: &str, has_request: bool) -> Option<String> {
 }
 
 /// Whether the key of `limit` begins with a segment, which a forwarded request has in lower case.
-pub(crate) fn is_folded_segment(limit: &Limit, request: &RequestReader) -> bool {
+fn is_folded_segment(limit: &Limit, request: &RequestReader) -> bool {
     let is_segment = |field: &str| field != ROUTE_FIELD && is_in_path(limit, field);
     !request.has_case_sensitive_paths && key_fields(limit.key()).next().is_some_and(is_segment)
-}
-
-/// Why no [folded segment](is_folded_segment) is like `value`.
-pub(crate) fn unfolded(value: &str) -> Option<&'static str> {
-    value.contains(char::is_uppercase).then_some(
-        "has a capital, but a segment of a gateway's path counts in lower case; write it so, or \
-         `case_sensitive_paths = true` in `[request]`",
-    )
 }
 
 /// Why the node reads nothing like `value`, which may be a pattern, from `source`.
@@ -333,6 +326,8 @@ const QUESTION_MARK: &str = "begins with `?`, which is no part of the query; dro
 const ESCAPE: &str =
     "has an escape such as `%20`, which the node decodes; write the character itself";
 const UNLISTED: &str = "never applies, because the limit's own `keys` lack it; add it there";
+const TWIN: &str = "differs from an earlier row only in its capitals, so the two share a bucket \
+                    behind a gateway; write `case_sensitive_paths = true` in `[request]`";
 const OVERRIDDEN: &str = "never applies, because an override lists its key; drop one of them";
 const BACKSLASHES: &str = "has two backslashes, which do not match one; if the export has doubled \
                            them, use `mysql --raw` or `COPY` with `FORMAT csv`";

@@ -98,6 +98,20 @@ pub(crate) fn settings_of(plan: &Plan, rule: &Rule) -> SortedMap<String, String>
     lines.map(|(name, value)| (name.into(), value.into())).collect()
 }
 
+/// The settings that give `quota` to a plan, for an inline table. It leaves out what the plan inherits from `limit`.
+pub(crate) fn inline_quota(quota: &Quota, limit: &Limit) -> String {
+    let [own, inherited] = [quota, limit.quota()].map(|quota| {
+        let mut toml = Toml::default();
+        toml.quota(quota);
+        toml.0
+    });
+    let is_needed = |line: &&str| {
+        ["rate ", "burst ", "limit "].iter().any(|it| line.starts_with(it))
+            || !inherited.lines().any(|it| it == *line)
+    };
+    Vec::from_iter(own.lines().filter(is_needed)).join(", ")
+}
+
 #[derive(Default)]
 struct Toml(String);
 
@@ -455,9 +469,9 @@ mod tests {
         week_start = "sunday"
         time_zone = "Europe/Berlin"
         override = [
-          { endpoint = "/a", limit = "90 per calendar-month", time_zone = "UTC" },
-          { endpoint = "/b", limit = "90 per 1d" },
-          { endpoint = "/c", algorithm = "token-bucket", rate = "9/s", burst = 30 },
+          { name = "a", endpoint = "/a", limit = "90 per calendar-month", time_zone = "UTC" },
+          { name = "b", endpoint = "/b", limit = "90 per 1d" },
+          { name = "c", endpoint = "/c", algorithm = "token-bucket", rate = "9/s", burst = 30 },
           { endpoint = "/d", unlimited = true },
         ]
         [[limit]]

@@ -144,7 +144,7 @@ impl TokenBucket {
         if cost > self.burst {
             return CostFit::After(Wait::NEVER);
         }
-        // At most 2^63 + 2^62: a debt is at most one burst, and the cost at most another.
+        // At most 2^63 + 2^62: no level lacks 2^63 ticks, and the cost is at most one burst.
         let wanted = missing + cost * self.per_unit;
         if wanted <= self.full {
             CostFit::Fits
@@ -161,7 +161,8 @@ impl TokenBucket {
         let wanted = u128::from(missing) + u128::from(cost) * u128::from(self.per_unit);
         match u64::try_from(wanted) {
             Ok(wanted) if wanted <= bound => (wanted, false),
-            _ => (bound, true),
+            // A queue may have booked a turn beyond the bound.
+            _ => (bound.max(missing), true),
         }
     }
 

@@ -6,6 +6,7 @@
 use super::demand::{IDLE, STEPS_PER_SECOND};
 use super::hot::CLAIMS_PART;
 use super::parameters::SLACK;
+use super::share::is_small;
 use crate::model::{Leeway, Rate};
 
 /// The ceiling's assumptions about a cluster and a limit.
@@ -60,7 +61,7 @@ const FADED: u128 = 20 * ONE;
 ///     held_ns: 5 * MS,
 /// };
 /// let ten = Circumstances { members: 10, ..three };
-/// assert_eq!((ceiling(&three), ceiling(&ten)), (175, 354));
+/// assert_eq!((ceiling(&three), ceiling(&ten)), (100, 354));
 /// assert_eq!(ceiling(&Circumstances { members: 1, ..three }), 0);
 /// ```
 pub fn ceiling(circumstances: &Circumstances) -> u64 {
@@ -70,6 +71,19 @@ pub fn ceiling(circumstances: &Circumstances) -> u64 {
 /// Like [`ceiling`], for a limit with an [overdraft](crate::Overdraft). The result is higher by at
 /// most [`Leeway::price`].
 pub fn ceiling_with(circumstances: &Circumstances, leeway: Leeway) -> u64 {
+    let Circumstances { members, burst, .. } = *circumstances;
+    ceiling_of_audit(circumstances, leeway).min(hidden_max(members, burst, leeway))
+}
+
+/// Returns the most units that all `members` but one can have in flight. That bounds the overshoot of a
+/// limit of `burst` units, even while late members are skipped.
+pub fn hidden_max(members: usize, burst: u64, leeway: Leeway) -> u64 {
+    let share = if is_small(burst, members) { SLACK } else { burst / 2 };
+    share.max(leeway.unseen_max(burst)).saturating_mul(members.saturating_sub(1) as u64)
+}
+
+/// The ceiling for the records of an audit file. Its release may have had larger shares than today's.
+pub fn ceiling_of_audit(circumstances: &Circumstances, leeway: Leeway) -> u64 {
     let unknown_ns = unknown_ns(circumstances);
     // An earmark counts when it is made, but is spent or released up to this much later.
     let earmarked_ns = u128::from(circumstances.held_ns) + unknown_ns;
@@ -156,6 +170,7 @@ fn refill(rate: Rate, ns: u128) -> u128 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::model::WhenLate;
 
     const MS: u64 = 1_000_000;
 
@@ -170,16 +185,33 @@ mod tests {
         }
     }
 
+    fn of_audit(circumstances: &Circumstances) -> u64 {
+        ceiling_of_audit(circumstances, Leeway::default())
+    }
+
+    #[test]
+    fn each_peer_hides_half_a_burst_or_one_unit_or_its_leeway() {
+        let overdraft = |overdraft| Leeway { overdraft, when_late: WhenLate::Deny };
+        let late = Leeway { overdraft: 8, when_late: WhenLate::Allow };
+        let cases =
+            [(1_000, overdraft(8)), (5, overdraft(1)), (9, overdraft(2)), (11, overdraft(0))];
+        assert_eq!(
+            cases.map(|(burst, it)| ceiling_with(&whole(5, burst, 1), it)),
+            [2_000, 4, 8, 20]
+        );
+        assert_eq!(ceiling_with(&whole(5, 100, 2), late), 400);
+    }
+
     #[test]
     fn two_nodes_may_have_one_share_too_many() {
         // Nine tenths of the burst, and a quarter of a second of refill for earmarks.
-        assert_eq!(ceiling(&whole(2, 1_000, 1_000)), 900 + 245);
+        assert_eq!(of_audit(&whole(2, 1_000, 1_000)), 900 + 245);
         assert_eq!(ceiling_of_fast(&whole(2, 1_000, 1_000), Leeway::default()), 900);
     }
 
     #[test]
     fn the_ceiling_hardly_grows_with_the_cluster_size() {
-        let of = |members| ceiling(&whole(members, 1_000_000, 1));
+        let of = |members| of_audit(&whole(members, 1_000_000, 1));
         let (five, fifty) = (of(5), of(50));
         assert!(fifty < five + five / 20, "{five} and {fifty}");
         assert!((3_300_000..3_500_000).contains(&fifty), "{fifty}");
@@ -188,7 +220,7 @@ mod tests {
     #[test]
     fn small_buckets_are_bounded_by_the_largest_share() {
         // Nine peers have at most 41 of 50 each, plus a quarter of a second of refill.
-        assert_eq!(ceiling(&whole(10, 50, 1_000)), 9 * 41 + 245);
+        assert_eq!(of_audit(&whole(10, 50, 1_000)), 9 * 41 + 245);
         assert_eq!(ceiling(&whole(10, 1, 0)), 9);
     }
 
@@ -204,9 +236,9 @@ mod tests {
     #[test]
     fn slow_sync_rounds_leave_only_the_simple_bound() {
         let slow = Circumstances { sync_interval_ns: 10_000 * MS, ..whole(5, 1_000, 1) };
-        assert_eq!(ceiling(&slow), 4 * 840 + 11);
+        assert_eq!(of_audit(&slow), 4 * 840 + 11);
         let hour = Circumstances { acknowledged_within_ns: 3_600_000 * MS, ..whole(5, 1_000, 1) };
-        assert!(ceiling(&hour) >= 4 * 840);
+        assert!(of_audit(&hour) >= 4 * 840);
     }
 
     #[test]

@@ -28,6 +28,8 @@ pub struct Conditions {
     pub is_congested: bool,
     /// A sync round is far behind, here or at a peer.
     pub is_saturated: bool,
+    /// The cluster is whole and has time to spare, so buckets may propose advisory flushes.
+    pub takes_advice: bool,
     /// After this time the sync thread counts as stalled, and the node decides as if it reached no
     /// peer.
     pub alive_until_ns: u64,
@@ -56,6 +58,7 @@ impl Default for Conditions {
             skipped_peers: 0,
             is_congested: false,
             is_saturated: false,
+            takes_advice: false,
             alive_until_ns: u64::MAX,
             linked_until_ns: 0,
             may_be_isolated: false,
@@ -79,6 +82,7 @@ pub struct SharedConditions {
     smoothed_ns: AtomicU64,
     skipped_peers: AtomicUsize,
     is_congested: AtomicBool,
+    takes_advice: AtomicBool,
     alive_until_ns: AtomicU64,
     linked_until_ns: AtomicU64,
     may_be_isolated: AtomicBool,
@@ -107,6 +111,7 @@ impl SharedConditions {
         self.smoothed_ns.store(new.round_trip.smoothed_ns, Ordering::Relaxed);
         self.skipped_peers.store(new.skipped_peers, Ordering::Relaxed);
         self.is_congested.store(new.is_congested, Ordering::Relaxed);
+        self.takes_advice.store(new.takes_advice, Ordering::Relaxed);
         self.alive_until_ns.store(new.alive_until_ns, Ordering::Release);
         self.linked_until_ns.store(new.linked_until_ns, Ordering::Relaxed);
         self.may_be_isolated.store(new.may_be_isolated, Ordering::Relaxed);
@@ -182,6 +187,10 @@ impl SharedConditions {
 
     pub(crate) fn is_congested(&self) -> bool {
         self.is_congested.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn takes_advice(&self) -> bool {
+        self.takes_advice.load(Ordering::Relaxed)
     }
 
     pub(crate) fn is_alive(&self, now_ns: u64) -> bool {

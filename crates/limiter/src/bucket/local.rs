@@ -1,6 +1,6 @@
 //! A bucket that this node counts alone: on a standalone node, or as an overflow bucket.
 
-use super::parameters::Parameters;
+use super::parameters::{MISSING_TICKS_MAX, Parameters};
 use super::spent::Spent;
 use super::ticks::saturated;
 use crate::algorithm::{Algorithm, CostFit, Counter, Now, TokenBucket};
@@ -110,6 +110,15 @@ impl<'a> LocalBucket<'a> {
             *self.spent = Spent::Nothing;
         }
         committed
+    }
+
+    /// Lets a queue stay busy for the `unused` time too. That is no debt, so it may exceed the maximum of one.
+    #[cold]
+    pub(crate) fn leave_unused(&mut self, unused: Wait) {
+        let Some(level) = self.parameters.level() else { return };
+        let missing = u128::from(self.level(level).missing) + level.elapsed(unused.to_ns());
+        let missing = u64::try_from(missing).unwrap_or(u64::MAX).min(MISSING_TICKS_MAX);
+        self.spent.set_missing(level, self.now.ns, missing);
     }
 
     /// The time to which a window or log assigns usage of this moment.

@@ -218,6 +218,13 @@ impl Parameters {
         }
     }
 
+    /// Converts the `missing` ticks of a level of `from`, which keeps at most one burst of debt. What was beyond
+    /// one burst already stays on top of that: it is the overshoot of the members, or a turn that a queue has booked.
+    pub(super) fn convert_missing(&self, from: &Self, missing: i128) -> i128 {
+        let beyond = self.convert_ticks(from, (missing - 2 * from.full()).max(0));
+        self.convert_ticks(from, missing).min(2 * self.full() + beyond)
+    }
+
     /// Ticks in a unit.
     pub(crate) fn per_unit(&self) -> u64 {
         self.per_unit
@@ -419,4 +426,4 @@ pub(super) const SYNC_INTERVAL_NS_MAX: u64 = 10_000_000_000;
 /// The debt of a window ends here. That is 146 million units in a sliding window of a year.
 const WINDOW_TICKS_MAX: u64 = 1 << 62;
 /// A debt must end within 2^63 ticks, so that wrapping differences stay unambiguous.
-pub(super) const MISSING_TICKS_MAX: u64 = (1 << 63) - 1;
+pub(crate) const MISSING_TICKS_MAX: u64 = (1 << 63) - 1;

@@ -114,8 +114,11 @@ impl LargerParameters {
                 row.ends_ns.get_or_insert(now_ns.saturating_add(row.bound.lasts_ns));
             }
             for (rule_number, local, theirs) in rules {
-                let bound = local.bound_of(theirs);
-                if bound.units > local.bound().units {
+                let (own, mut bound) = (local.bound(), local.bound_of(theirs));
+                // The bound rounds a slow refill down to nothing, but a faster one still admits more.
+                let is_faster = local.level().is_some() && bound.lasts_ns < own.lasts_ns;
+                bound.units += u64::from(is_faster && bound.units == own.units);
+                if bound.units > own.units {
                     let row =
                         rows.entry(rule_number).or_insert(LargerEntry { bound, ends_ns: None });
                     *row = LargerEntry { bound: row.bound.max(bound), ends_ns: None };
@@ -141,6 +144,17 @@ impl LargerParameters {
     pub(super) fn left_ns(&self, now_ns: u64, rule_number: RuleNumber) -> Option<u64> {
         let LargerEntry { bound, ends_ns } = *self.rows.lock().get(&rule_number)?;
         Some(ends_ns.map_or(bound.lasts_ns, |ends_ns| ends_ns.saturating_sub(now_ns)))
+    }
+
+    /// Whether a linked peer has larger parameters in any rule.
+    pub(crate) fn has_any_peer(&self) -> bool {
+        self.rows.lock().values().any(|row| row.ends_ns.is_none())
+    }
+
+    /// How long usage lasts under the larger parameters of `rule_number`, if a linked peer has them.
+    pub(crate) fn lasts_at_peer_ns(&self, rule_number: RuleNumber) -> Option<u64> {
+        let row = *self.rows.lock().get(&rule_number)?;
+        row.ends_ns.is_none().then_some(row.bound.lasts_ns)
     }
 
     pub(crate) fn is_due(&self, now_ns: u64) -> bool {

@@ -6,9 +6,15 @@ use std::sync::atomic::Ordering;
 use super::earmark::PlaceId;
 use super::footprint::{Footprint, Space};
 use super::group::GroupView;
+use super::parameters::Parameters;
+use super::sampling::SPENT_PART;
 use super::sync_state::SyncState;
 use super::tally::{Tallies, Tally};
 use crate::model::{BucketId, Members};
+
+/// Unsent usage is worth an advisory flush once all members together would take this fraction of what is
+/// left, if each spent as much.
+const ADVISED_PART: u64 = 2;
 
 /// The replication state of one shard. The shard's lock guards it.
 #[derive(Debug)]
@@ -70,6 +76,39 @@ impl ShardPeers {
         let conditions = &self.sync.conditions;
         (self.group.view.isolated || conditions.may_be_isolated())
             && conditions.inherited_missing(now_ns).is_none()
+    }
+
+    /// Proposes an advisory flush if the `unpublished` units of the bucket `id` are within the overdraft, but
+    /// a good part of what is left. The bucket is `missing` ticks below full, and has just spent.
+    ///
+    /// A single unit is never worth a message, or each first login would cost one.
+    #[inline(always)]
+    pub(crate) fn advise_flush(
+        &self,
+        id: BucketId,
+        parameters: &Parameters,
+        unpublished: u64,
+        missing: u64,
+    ) {
+        if unpublished < 2 || unpublished > parameters.leeway.overdraft.into() {
+            return;
+        }
+        let on_all = parameters.ticks(unpublished * ADVISED_PART * self.group.size as u64);
+        let level = parameters.full() - i128::from(missing);
+        if on_all > level
+            && !self.is_only_refill(parameters, level + parameters.ticks(unpublished))
+            && self.sync.conditions.takes_advice()
+        {
+            self.sync.flushes.advise(id);
+        }
+    }
+
+    /// Whether a key that had these `ticks` lives on its refill, and they are a small part of its burst.
+    /// Each key of a flood would otherwise ask for a flush in every sync round.
+    #[cold]
+    fn is_only_refill(&self, parameters: &Parameters, ticks: i128) -> bool {
+        let refill = parameters.flow(2 * self.sync.conditions.sync_interval_ns);
+        ticks <= (refill + parameters.ticks(1)).min(parameters.full() / SPENT_PART)
     }
 
     /// Returns a value for one [draw](super::Sampler::draw) in the bucket `hash`.

@@ -65,7 +65,8 @@ impl UsageParts<'_> {
 
 impl Spent {
     /// What is left of the usage that was saved `age_ns` ago. A level keeps its units if the rate
-    /// has changed, but no more debt than is possible among `members`.
+    /// has changed, but no more debt than is possible among `members`. A lower rate leaves it one burst of
+    /// debt, as after a reload.
     pub(crate) fn load(
         (saved, age_ns): (&SavedUsage, u64),
         parameters: &Parameters,
@@ -81,6 +82,9 @@ impl Spent {
                     missing = scaled.div_ceil(per_unit.max(1).into());
                 }
                 let burst = level.burst() * level.per_unit();
+                let is_lowered = u128::from(per_ns) * u128::from(level.per_unit())
+                    > u128::from(level.per_ns()) * u128::from(per_unit);
+                let members = members.filter(|_| !is_lowered);
                 let most = members.map_or(2 * burst, |size| parameters.missing_max(size));
                 match u64::try_from(missing).map_or(most, |missing| missing.min(most)) {
                     0 => Self::Nothing,

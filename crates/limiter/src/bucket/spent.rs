@@ -1,7 +1,7 @@
 //! The usage that counts against a bucket, in the form that its algorithm stores.
 
 use super::footprint::Footprint;
-use super::parameters::Parameters;
+use super::parameters::{MISSING_TICKS_MAX, Parameters};
 use crate::algorithm::{Algorithm, Count, Counter, Now, TokenBucket};
 
 /// On a member this is the *common level*, which includes the usage of all nodes.
@@ -83,9 +83,7 @@ impl Spent {
         refill.saturating_sub(missing)
     }
 
-    /// Converts the usage to as many units of the parameters `to`. A level keeps at most one burst
-    /// of debt, as on a standalone node, where `members` is `None`. Debt that was beyond one burst
-    /// already is the overshoot of the members, and stays on top of that.
+    /// Converts the usage to as many units of the parameters `to`. `members` is `None` on a standalone node.
     pub(crate) fn convert(
         &mut self,
         from: &Parameters,
@@ -96,10 +94,9 @@ impl Spent {
         match (&*self, from.level().zip(to.level())) {
             (Self::Level(_), Some((old, new))) => {
                 let before = i128::from(self.missing_of_level(old, now.ns));
-                let overshoot = to.convert_ticks(from, (before - 2 * from.full()).max(0));
-                let missing = to.convert_ticks(from, before).min(2 * to.full() + overshoot);
-                let most = members.map_or(2 * to.full(), |size| to.missing_max(size).into());
-                let missing = u64::try_from(missing.min(most)).expect("debt is below 2^63 ticks");
+                let most = members.map_or(MISSING_TICKS_MAX, |size| to.missing_max(size));
+                let missing = to.convert_missing(from, before).min(most.into());
+                let missing = u64::try_from(missing).expect("debt is below 2^63 ticks");
                 self.set_missing(new, now.ns, missing);
             }
             (Self::Count(count), _) => {

@@ -2,11 +2,15 @@
 
 use std::sync::Arc;
 
+use compact::SortedSet;
+use parking_lot::Mutex;
+
 use super::conditions::SharedConditions;
 use super::events::BucketObserver;
 use super::flush_queue::FlushQueue;
 use super::peer_parameters::LargerParameters;
 use super::sampling::Sampler;
+use crate::model::RuleNumber;
 
 /// The values that a member's checks and its sync thread exchange.
 #[derive(Debug)]
@@ -19,6 +23,8 @@ pub struct SyncState {
     pub sampler: Sampler,
     pub(crate) observer: Arc<dyn BucketObserver>,
     pub(crate) larger: LargerParameters,
+    /// The rules for which a linked peer has other parameters or customers.
+    pub(crate) differing_rules: Mutex<SortedSet<RuleNumber>>,
 }
 
 impl SyncState {
@@ -33,6 +39,7 @@ impl SyncState {
             sampler: Sampler::new(secret),
             observer,
             larger: LargerParameters::default(),
+            differing_rules: Mutex::default(),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Tallies: the short form of a [hot state](super::hot), for a bucket that is far from its limit.
 //!
 //! While a bucket [has plenty](super::share::has_plenty), its checks pass, claim nothing and
-//! request no early flush. All that is left of its hot state is the usage that peers lack. Sync
+//! request at most an advisory flush. All that is left of its hot state is the usage that peers lack. Sync
 //! rounds and acknowledgements read only the tallies, and touch no bucket.
 //!
 //! Opening a bucket expands its tally to a hot state, so no other code needs to know of them.

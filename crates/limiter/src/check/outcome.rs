@@ -4,6 +4,7 @@ use super::callers::Callers;
 use super::context::Stages;
 use super::intent::{Intent, RuleMatch, RuleOutcome};
 use super::verdicts::verdict;
+use crate::algorithm::Now;
 use crate::counters::{RuleEvent, Sample};
 use crate::denials::DenialKind;
 use crate::lockout::UNSETTLED_WAIT;
@@ -50,6 +51,9 @@ impl Ending<'_, '_> {
                 self.callers.keep_parts(Stages { state, plan, now_ns }, rule, hash, kind);
             }
         }
+        if denial.is_some() && matched.rule.shadow {
+            self.note_shadow_denial(matched.rule, matched.hash, state.store.now(now_ns));
+        }
         if let Some(sample) = self.count(matched, outcome) {
             let reason = denial.map_or(Reason::Ok, |(reason, _)| reason);
             // A copy made here keeps `matched` in registers on the way of all other checks.
@@ -60,6 +64,15 @@ impl Ending<'_, '_> {
             has_headers: matched.rule.has_headers,
             is_indirect,
             ..verdict(state.names.get(matched.rule.name_at), matched.rule.shadow, denial, reading)
+        }
+    }
+
+    /// Marks the key's period as partial if the check passes, because the shadow limit `rule` does not count it.
+    #[inline]
+    fn note_shadow_denial(self, rule: &Rule, hash: Option<u64>, now: Now) {
+        let passes = self.intent.op == Op::Check && !self.intent.is_peek && !self.is_refused;
+        if let Some(hash) = hash.filter(|_| passes) {
+            rule.note_uncounted(hash, now);
         }
     }
 

@@ -21,7 +21,7 @@ use super::exact;
 use super::intent::{Intent, KeyFaults, RuleMatch, RuleMatches};
 use super::outcome::Ending;
 use super::refusal::handle_refusal;
-use super::rule_check::{LockedRequest, RuleCheck, debit_refusal};
+use super::rule_check::{LockedRequest, RuleCheck, align_queues, debit_refusal};
 use super::ticket::{Answer, Ticket};
 use super::verdicts::Verdicts;
 use crate::counters::LimiterEvent;
@@ -150,10 +150,12 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         request: &mut LockedRequest<'_, 'p>,
         callers: Callers<'_, '_>,
         rule_checks: &mut [RuleCheck<'p>],
-        mut is_refused: bool,
+        is_unmatched: bool,
     ) -> Tested {
         let intent = request.intent;
+        let mut is_refused = is_unmatched;
         let mut needs_leader = false;
+        let mut queues = 0;
         for rule_check in &mut *rule_checks {
             rule_check.open(request);
             if intent.can_be_denied() {
@@ -164,6 +166,12 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
             }
             is_refused |= rule_check.refuses();
             needs_leader |= rule_check.needs_leader(intent);
+            queues += usize::from(rule_check.matched.rule.is_queue());
+        }
+        if queues > 1 && intent.can_be_denied() {
+            align_queues(request, rule_checks);
+            is_refused = is_unmatched || rule_checks.iter().any(RuleCheck::refuses);
+            needs_leader = rule_checks.iter().any(|it| it.needs_leader(intent));
         }
         if is_refused && intent.can_be_denied() {
             // No wait changes such a denial, and a ticket would not have the caller's values.

@@ -30,7 +30,7 @@ pub(super) fn verdict(
 /// Collects the verdicts of one request.
 pub(crate) struct Verdicts<'l> {
     pub(super) strictest: Option<Verdict<'l>>,
-    /// A call waits in all of its queues at once, so the longest delay counts.
+    /// The longest delay, which is that of the [fastest queue](crate::bucket::QueueOffer).
     pub(super) delay: Wait,
     pub(super) details: Option<Vec<Verdict<'l>>>,
 }

@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use crossbeam_utils::CachePadded;
 
+pub(crate) use self::coverage::Coverage;
 pub use self::coverage::Omission;
-pub(crate) use self::coverage::{Coverage, KeyDoubts};
 
 /// Threads take these sets of counters in turn. More threads than this share sets.
 const STRIPES: usize = 8;

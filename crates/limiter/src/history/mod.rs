@@ -283,6 +283,10 @@ impl History {
         self.origins.mark_unsaved();
     }
 
+    pub(crate) fn mark_part_unsaved(&mut self, part: u16) {
+        self.parts[usize::from(part)].mark_unsaved();
+    }
+
     pub(crate) fn clear_part(&mut self, part: u16) {
         self.parts[usize::from(part)].retain(|_| false);
     }
@@ -297,7 +301,7 @@ mod tests {
     fn too_many_gaps_become_a_gap_anywhere() {
         SharedHistory::new(0).with(|history| {
             let is_anywhere = |history: &History| {
-                history.origins.gaps().gaps(0).any(|(gap, _)| gap == Gap::Anywhere)
+                history.origins.gaps().gaps(0).any(|it| it.gap == Gap::Anywhere)
             };
             for id in (0..GAPS_MAX as u64).chain([0]) {
                 history.add_gap(Gap::Evicted(RuleTag::from_id(id)), 1, 1);

@@ -5,14 +5,14 @@ use std::ops::Range;
 use compact::SortedMap;
 
 use crate::model::{
-    BatchPlace, Gap, ORIGINS_MAX, OriginVersion, PARTS, PartSet, RESET_ORIGINS, SavedHistory,
+    BatchPlace, Gap, ORIGINS_MAX, OriginVersion, PARTS, PartSet, ResetOrigin, SavedHistory,
     VersionVector, segment_end, segment_start,
 };
 
 #[derive(Debug)]
 pub(crate) struct OriginTable {
     /// Rows refer to their origin by its index here. A removed origin leaves its place free.
-    /// The first places are those of [`RESET_ORIGINS`], which have no version and are never dropped.
+    /// The first places are those of [`ResetOrigin::ALL`], which have no version and are never dropped.
     places: Vec<OriginState>,
     free: Vec<u16>,
     by_id: SortedMap<u64, u16>,
@@ -36,7 +36,7 @@ struct OriginMark {
 impl Default for OriginTable {
     fn default() -> Self {
         Self {
-            places: RESET_ORIGINS.map(OriginState::new).collect(),
+            places: ResetOrigin::ALL.map(OriginState::new).collect(),
             free: Vec::new(),
             by_id: SortedMap::new(),
         }
@@ -49,8 +49,8 @@ impl OriginTable {
         if let Some(index) = self.by_id.get(&id) {
             return Some(*index);
         }
-        if RESET_ORIGINS.contains(&id) {
-            return u16::try_from(id - RESET_ORIGINS.start).ok();
+        if let Some(reset) = ResetOrigin::from_origin(id) {
+            return Some(reset.index());
         }
         let state = OriginState::new(id);
         let index = match self.free.pop() {

@@ -3,10 +3,8 @@
 use super::emptied;
 use super::limit::BucketLimit;
 use crate::algorithm::Now;
-use crate::bucket::{BucketDenial, LocalBucket, Parameters, Spent};
-use crate::model::{
-    ExactTable, ExactUsage, Op, Reason, SavedUsage, TakeBucket, UNKNOWN_WAIT, Wait, When,
-};
+use crate::bucket::{BucketDenial, LocalBucket, QueueOffer, Spent};
+use crate::model::{ExactTable, ExactUsage, Op, Reason, TakeBucket, UNKNOWN_WAIT, Wait, When};
 use crate::remembered::Remembered;
 
 /// The denial of a bucket for which the voters' table has no room.
@@ -28,6 +26,8 @@ pub(super) struct LoadedBucket {
     pub(super) has_followed_quota: bool,
     /// Why this bucket denies the take, whatever the others say.
     pub(super) denial: Option<BucketDenial>,
+    /// For how long this queue stays unused before the take's turn in a faster one.
+    pub(super) unused: Wait,
 }
 
 impl LoadedBucket {
@@ -51,12 +51,16 @@ impl LoadedBucket {
             is_row_outdated: false,
             has_followed_quota: false,
             denial: None,
+            unused: Wait::ZERO,
         };
         let Some((usage, age_ns)) = row else { return bucket };
         bucket.spent = emptied::load((usage, age_ns), &bucket.limit.parameters, now);
         // The age is negative if a leader with a faster clock has written the row.
         bucket.row_age = Wait::from_ns(age_ns.max(0).unsigned_abs());
-        bucket.is_row_outdated = has_other_rate(usage, &bucket.limit.parameters);
+        bucket.is_row_outdated = usage.has_other_rate(&bucket.limit.parameters);
+        if bucket.limit.is_queue {
+            bucket.spent.keep_turns((usage, age_ns), &bucket.limit.parameters, now);
+        }
         bucket
     }
 
@@ -84,6 +88,15 @@ impl LoadedBucket {
         }
     }
 
+    /// `None` unless this bucket can delay the take.
+    pub(super) fn offer(&mut self) -> Option<QueueOffer> {
+        if !self.limit.is_queue || self.asked.is_shadow {
+            return None;
+        }
+        let delay = self.local().read().reset_after;
+        Some(QueueOffer::new(&self.limit.parameters, self.asked.cost, delay))
+    }
+
     /// Whether this bucket stops the whole take. That of a shadow limit never does.
     pub(super) fn refuses(&self) -> bool {
         self.denial.is_some() && !self.asked.is_shadow
@@ -93,13 +106,11 @@ impl LoadedBucket {
     /// debit reaches the maximum debt, or a refund fills the bucket.
     pub(super) fn commit(&mut self, op: Op, cost: u64, table: &mut dyn ExactTable) -> u64 {
         self.update_remembered(When::Untimed, Remembered::change_of(op, cost), table);
-        self.local().commit(op, cost).units
+        let units = self.local().commit(op, cost).units;
+        let unused = self.unused;
+        if unused != Wait::ZERO {
+            self.local().leave_unused(unused);
+        }
+        units
     }
-}
-
-/// Whether `row` is that of a token or leaky bucket whose rate is not that of `parameters`.
-fn has_other_rate(row: &ExactUsage, parameters: &Parameters) -> bool {
-    let SavedUsage::Level { per_ns, per_unit, .. } = row.0 else { return false };
-    let Some(level) = parameters.level() else { return false };
-    per_ns != level.per_ns() || per_unit != level.per_unit()
 }

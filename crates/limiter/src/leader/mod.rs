@@ -11,7 +11,7 @@
 //! | 1. load | [`limit`], [`bucket`] | The leader finds the bucket's quota, and ages its row to the present. A bucket without a row is full. |
 //! | 2. follow the quota | [`remembered`] | After a change of the quota, usage moves between the bucket and its remembered usage. |
 //! | 3. cut | [`cut_to_fit`] | The cost of a reservation with a minimum falls to what is left. |
-//! | 4. test | [`bucket`] | Each bucket of a check or peek says whether it has the cost. If an enforced one *denies*, the whole take is *refused*. |
+//! | 4. test | [`bucket`] | Each bucket of a check or peek says whether it has the cost. A slower queue must also [be idle in time](align_queues). If an enforced one *denies*, the whole take is *refused*. |
 //! | 5. finish | [`finish`] | Each bucket applies the operation, writes its row if need be, and answers. A refused check spends in none of them. |
 //!
 //! # What the leader leaves to others
@@ -47,6 +47,7 @@ use self::bucket::LoadedBucket;
 use self::limit::BucketLimit;
 pub(crate) use self::limit::rule_of;
 use crate::algorithm::Now;
+use crate::bucket::QueueOffer;
 use crate::handle::Limiter;
 use crate::model::{ExactTable, Take, TakeBucket, TakeNote, TakeOp, TakenBucket};
 use crate::state::PinnedPlan;
@@ -86,6 +87,7 @@ impl Limiter {
         }
         if take.op.can_be_denied() {
             buckets.iter_mut().for_each(|bucket| bucket.test(table));
+            align_queues(&mut buckets);
         }
         let is_refused = buckets.iter().any(LoadedBucket::refuses);
         // A refused take moves no units, so it says nothing about the key's blocks.
@@ -137,5 +139,15 @@ fn cut_to_fit(buckets: &mut [LoadedBucket]) {
             .filter(|bucket| bucket.limit.unit_id == unit_id && !bucket.asked.is_shadow);
         let left = enforced.map(|bucket| bucket.local().read().remaining).min();
         buckets[at].asked.cost = left.unwrap_or(cost).clamp(least, cost);
+    }
+}
+
+/// Step 4: gives the take [one turn](QueueOffer) in all its queues.
+fn align_queues(buckets: &mut [LoadedBucket]) {
+    let turn = QueueOffer::turn(buckets.iter_mut().filter_map(LoadedBucket::offer));
+    for bucket in buckets {
+        if let Some(offer) = bucket.offer() {
+            bucket.unused = offer.unused_before(turn, &mut bucket.denial);
+        }
     }
 }

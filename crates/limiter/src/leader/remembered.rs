@@ -25,7 +25,8 @@ impl LoadedBucket {
         self.spent = self.spent.larger(recalled, parameters, now);
 
         // The row still has all of its usage, while loading may have cut the bucket's.
-        let of_row = row.and_then(|(row, age_ns)| {
+        let is_whole = self.limit.is_queue && !self.is_row_outdated;
+        let of_row = row.filter(|_| !is_whole).and_then(|(row, age_ns)| {
             let saved = (&row.0, age_ns.max(0).unsigned_abs());
             // The row of a level lasts exactly as long as its ticks say.
             let life_ns_max = if is_level { u64::MAX } else { table.life_ns(hash) };

@@ -64,8 +64,9 @@ impl Limiter {
 
     /// Sets the wall clock: at `now_ns`, Unix time is `unix_ns` nanoseconds.
     ///
-    /// Only windows use the wall clock, and a window in progress keeps its end. Before the first
-    /// call, the monotonic clock serves as the wall clock.
+    /// Only windows use the wall clock, and a window in progress keeps its end. A calendar's period
+    /// follows a step with its usage, in [`Limiter::sweep`], once the new time has held for as long as
+    /// the former one or for ten minutes. Before the first call, the monotonic clock serves as the wall clock.
     pub fn set_wall(&self, now_ns: u64, unix_ns: u64) {
         self.state.store.set_wall(now_ns, unix_ns);
     }
@@ -215,7 +216,9 @@ impl Limiter {
         self.state.top.advance(now_ns, &self.state.plan());
         let lost_takes = || self.state.uplink.counts().lost;
         let now = self.state.store.now(now_ns);
-        self.state.reactions.review_coverage(&self.state.plan(), now, lost_takes);
+        let trusts_wall = self.state.store.trusts_wall(now_ns);
+        self.state.reactions.review_coverage(&self.state.plan(), now, trusts_wall, lost_takes);
+        self.state.store.follow_step(now_ns, &self.state.pin());
         let expired = self.state.store.sweep(now_ns, buckets, &self.state.pin());
         self.state.counters.add(LimiterEvent::Expired, expired);
     }

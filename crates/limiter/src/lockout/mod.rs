@@ -12,9 +12,6 @@ mod excess;
 mod suspects;
 mod suspicion;
 
-use compact::SortedSet;
-use parking_lot::Mutex;
-
 use self::denials::DeniedUsage;
 pub(crate) use self::excess::Shortfall;
 use self::suspects::Suspects;
@@ -22,7 +19,7 @@ use self::suspicion::{Finding, Suspicion};
 use crate::bucket::{BucketDenial, BucketReading, GroupView};
 use crate::counters::{EventCounters, LimiterEvent};
 use crate::ledger::RecentEvents;
-use crate::model::{BucketId, Delta, Reason, RuleNumber, Wait};
+use crate::model::{BucketId, Delta, Reason, Wait};
 use crate::plan::{Plan, Rule};
 use crate::store::LockedShard;
 use crate::uplink::Uplink;
@@ -44,8 +41,6 @@ pub(crate) struct Lockouts {
     suspects: Suspects,
     /// What the limits have denied without a block.
     denied: DeniedUsage,
-    /// The rules for which a key's real quota may be that of a peer.
-    pub(crate) differing_rules: Mutex<SortedSet<RuleNumber>>,
 }
 
 /// A check in a limit with a lockout, and what its bucket has said.
@@ -78,7 +73,7 @@ impl Lockouts {
         counters: &EventCounters,
     ) -> Wait {
         let Attempt { rule, hash, .. } = attempt;
-        if self.differing_rules.lock().contains(&rule.rule_number) {
+        if shard.has_differing_quota(rule.rule_number) {
             return Wait::ZERO;
         }
         // Under this lock, a release either counts here or finds the suspicion.
@@ -149,7 +144,7 @@ impl Lockouts {
                 self.forget_denials(hash);
                 continue;
             };
-            let differs = self.differing_rules.lock().contains(&rule.rule_number);
+            let differs = shard.has_differing_quota(rule.rule_number);
             let is_confirmed = self.suspects.lock().review(hash, |suspicion| {
                 // Several members may suspect the key, which must climb only one step.
                 if differs || shard.was_blocked_since(rule, hash, suspicion.denied_ns) {

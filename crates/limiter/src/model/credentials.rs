@@ -14,7 +14,8 @@ pub(crate) const BEARER: &[u8] = b"Bearer ";
 /// Ends the error about an entry that [`lone_schemes`] has found. Logs would hide words in backticks.
 pub const LONE_SCHEME: &str = "begins with a scheme, as in Bearer KEY, and so does not match KEY; \
                                write only KEY, or list both if clients send the whole text. \
-                               KEY counts afresh, unless you carry its usage over as the changelog says";
+                               KEY lacks the entry's usage and key overrides, unless you carry them over \
+                               as the changelog says";
 /// Except after `Bearer`, only a single word of this length is a credential. `Token Labs` has none.
 const CREDENTIAL_BYTES_MIN: usize = 16;
 const BASE64_DIGITS: &[u8; 64] =

@@ -21,6 +21,16 @@ pub(crate) enum Gap {
     Evicted(RuleTag),
 }
 
+/// A gap whose usage may still count.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct OpenGap {
+    pub(crate) gap: Gap,
+    /// The Unix time from which its usage no longer counts.
+    pub(crate) end_ns: u64,
+    /// When it has last grown, on this node's clock.
+    pub(crate) grown_ns: u64,
+}
+
 /// The lower half of a rule's identity. Two rules with the same one share their gaps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RuleTag([u8; 4]);
@@ -87,18 +97,22 @@ impl OriginVersion {
 impl VersionVector {
     /// Adds the gaps of `other`, and none of its batches.
     pub fn add_gaps(&mut self, other: &Self) {
-        for (gap, version) in other.gaps(0) {
+        for OpenGap { gap, end_ns, grown_ns } in other.gaps(0) {
+            let version = OriginVersion::from_gap(grown_ns, end_ns);
             let own = self.0.entry(gap.to_origin()).or_insert(version);
             own.dropped = own.dropped.max(version.dropped);
         }
     }
 
     /// The gaps whose usage may still count at the Unix time `unix_ns`.
-    pub(crate) fn gaps(&self, unix_ns: u64) -> impl Iterator<Item = (Gap, OriginVersion)> {
+    pub(crate) fn gaps(&self, unix_ns: u64) -> impl Iterator<Item = OpenGap> {
         let versions = Gap::origins().into_iter().flat_map(|origins| self.0.range(origins));
         versions
             .filter(move |(_, version)| version.seen == 0 && version.gap_end_ns() > unix_ns)
-            .filter_map(|(origin, version)| Some((Gap::from_origin(*origin)?, *version)))
+            .filter_map(|(origin, version)| {
+                let gap = Gap::from_origin(*origin)?;
+                Some(OpenGap { gap, end_ns: version.gap_end_ns(), grown_ns: version.active_ns })
+            })
     }
 }
 

@@ -9,7 +9,9 @@ use std::ops::Range;
 use compact::{SortedMap, SortedSet};
 
 use super::delta::{BucketId, RuleNumber, SnapshotEntry, When};
-use super::saved::{SavedBucket, SavedUsage};
+use super::limit_record::LimitRecord;
+use super::reset::{FORGIVEN, ResetOrigin};
+use super::saved::SavedBucket;
 
 /// The hash space has this many *parts*. A node reads, sends and merges a part in one step.
 pub const PARTS: u16 = 1 << PART_BITS;
@@ -20,21 +22,6 @@ pub const SEGMENT_BITS: u32 = 24;
 
 /// The most origins in a vector.
 pub const ORIGINS_MAX: usize = 16_384;
-
-/// The origins of the rows that say what resets have forgiven. No process has one, and no vector lists
-/// one. The rows of the n-th last for 2^n nanoseconds.
-pub(crate) const RESET_ORIGINS: Range<u64> = FORGIVEN..FORGIVEN + u64::BITS as u64;
-const FORGIVEN: u64 = u64::from_le_bytes(*b"\0forgive");
-
-/// Returns the origin for a reset whose usage would have counted for up to `lasts_ns`.
-pub(crate) fn reset_origin(lasts_ns: u64) -> u64 {
-    FORGIVEN + u64::from(lasts_ns.checked_next_power_of_two().unwrap_or(u64::MAX).ilog2())
-}
-
-/// Returns for how long the rows of `origin` last, if they are resets.
-pub(crate) fn reset_lifetime_ns(origin: u64) -> Option<u64> {
-    RESET_ORIGINS.contains(&origin).then(|| 1 << (origin - FORGIVEN))
-}
 
 /// Returns the part of the bucket with this hash. A shard of the store covers adjacent parts.
 #[inline]
@@ -132,12 +119,17 @@ pub struct TailRow {
 impl TailRow {
     /// Whether it stands for a reset, and not for batches. `replica/resets.rs` explains its fields.
     pub fn is_reset(&self) -> bool {
-        RESET_ORIGINS.contains(&self.origin)
+        self.reset().is_some()
+    }
+
+    /// The origin of its reset, if it stands for one.
+    pub(crate) fn reset(&self) -> Option<ResetOrigin> {
+        ResetOrigin::from_origin(self.origin)
     }
 
     /// Whether it is a reset that has yet to expire.
     pub(crate) fn is_live_reset(&self, now_ns: u64) -> bool {
-        reset_lifetime_ns(self.origin).is_some_and(|ns| now_ns.saturating_sub(self.at_ns) < ns)
+        self.reset().is_some_and(|it| now_ns.saturating_sub(self.at_ns) < it.lifetime_ns())
     }
 
     /// Whether it is the reset of a quota that lasts much longer than `lifetime_ns`.
@@ -247,10 +239,7 @@ impl MergeChunk {
 
     /// Returns whether a bucket remembers usage. The record of a limit's coverage is no usage.
     pub fn remembers_usage(&self) -> bool {
-        let is_coverage = |it: &SavedBucket| {
-            matches!(it.usage, SavedUsage::Window { length_ms: 1, left_ns: 0, .. })
-        };
-        !self.remembered.iter().all(is_coverage)
+        !self.remembered.iter().all(LimitRecord::is_one)
     }
 
     /// Returns the number of entries in all its lists.

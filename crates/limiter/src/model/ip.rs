@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 /// The attribute that contains the caller's address.
 pub(crate) const ATTRIBUTE: &str = "ip";
 
-/// Middleware writes this before an address that a peer on a unix socket has forwarded. Nobody has
+/// Middleware writes this before an address that a local proxy has forwarded. Nobody has
 /// named that proxy as trusted, so the address selects a bucket and meets bans, but matches no rule.
 pub const UNIX_PEER_PREFIX: &str = "unix:";
 

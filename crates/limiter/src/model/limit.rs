@@ -44,6 +44,8 @@ pub struct Limit {
     pub(crate) key: String,
     /// See [`Self::with_sent_attributes`].
     pub(crate) sent_attributes: Vec<String>,
+    /// See [`Self::with_case_sensitive_paths`].
+    pub(crate) has_case_sensitive_paths: bool,
     pub(crate) unit: String,
     pub(crate) missing: Missing,
     pub(crate) ipv4_prefix: u8,
@@ -79,6 +81,7 @@ impl Limit {
             selector: Selector::default(),
             key: "{key}".into(),
             sent_attributes: Vec::new(),
+            has_case_sensitive_paths: false,
             unit: DEFAULT_UNIT.into(),
             missing: Missing::Skip,
             ipv4_prefix: 32,
@@ -135,6 +138,13 @@ impl Limit {
     #[must_use]
     pub fn with_sent_attributes(self, names: impl IntoIterator<Item = String>) -> Self {
         Self { sent_attributes: names.into_iter().collect(), ..self }
+    }
+
+    /// Says whether the segments of forwarded requests keep their capitals, so that listed keys match them.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_case_sensitive_paths(self, has_case_sensitive_paths: bool) -> Self {
+        Self { has_case_sensitive_paths, ..self }
     }
 
     /// Sets the unit that the limit counts. The default is `requests`.

@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use smallvec::SmallVec;
 
 use super::ambiguity::Ambiguity;
-use super::request::{Costs, Request};
+use super::request::{Costs, Op, Request};
 
 /// The most combinations of values in a request. Each costs a search, and can create buckets.
 pub const READINGS_MAX: usize = 16;
@@ -20,6 +20,14 @@ pub const KEY_FIELD: &str = super::Selector::KEY;
 pub struct Readings<'a> {
     /// The spellings of the endpoint, at least one. `{endpoint}` in a key derives from the first.
     pub endpoints: SmallVec<[Vec<u8>; 1]>,
+    /// Where in `endpoints` the spellings of each further path begin, such as one with a mount prefix.
+    pub path_starts: Vec<usize>,
+    /// What an outer middleware has counted of this request.
+    pub paid: Option<Box<Paid<'a>>>,
+    /// Whether the address is that of a proxy.
+    pub relay: Option<Relay>,
+    /// Whether the request spends nothing.
+    pub is_peek: bool,
     /// Whether the site tells `/Login` from `/login`.
     pub is_case_sensitive: bool,
     /// The key. Unlike that of a [`Request`], it may be absent.
@@ -34,7 +42,51 @@ pub struct Readings<'a> {
     pub ambiguity: Option<Ambiguity>,
 }
 
+/// The rules in which a request has been counted already.
+#[derive(Clone, Debug, Default)]
+pub struct Paid<'a> {
+    /// The endpoints that have selected those rules.
+    pub endpoints: SmallVec<[Vec<u8>; 1]>,
+    /// The units that have not been spent in them.
+    pub owed_units: Vec<&'a [u8]>,
+    /// Whether the request holds no slots in them.
+    pub owes_slots: bool,
+}
+
+/// What the visitors share whom a proxy with a private address forwards.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Relay {
+    /// The attribute `ip`.
+    Address,
+    /// That attribute, and the key, which derives from it.
+    AddressAndKey,
+}
+
 impl<'a> Readings<'a> {
+    /// A check with one `endpoint`, no attributes and the usual cost.
+    pub fn new(endpoint: Vec<u8>, key: Field<'a>) -> Self {
+        Self {
+            endpoints: [endpoint].into(),
+            path_starts: Vec::new(),
+            paid: None,
+            relay: None,
+            is_peek: false,
+            is_case_sensitive: false,
+            key,
+            attributes: Vec::new(),
+            costs: Costs::new(),
+            details: false,
+            ambiguity: None,
+        }
+    }
+
+    /// Returns the spellings of each path.
+    pub(crate) fn paths(&self) -> impl Iterator<Item = &[Vec<u8>]> {
+        let starts = self.path_starts.iter().copied();
+        let ends = starts.clone().chain([self.endpoints.len()]);
+        std::iter::once(0).chain(starts).zip(ends).map(|(start, end)| &self.endpoints[start..end])
+    }
+
     /// Returns the key and then the attributes.
     pub fn fields(&self) -> impl Iterator<Item = &Field<'a>> {
         std::iter::once(&self.key).chain(&self.attributes)
@@ -44,6 +96,7 @@ impl<'a> Readings<'a> {
     pub(crate) fn bare_request<'r>(&'r self, endpoint: &'r [u8]) -> Request<'r> {
         let mut request = Request::check(endpoint, self.key.first());
         request.costs.extend(self.costs.iter().copied());
+        request.op = if self.is_peek { Op::Peek } else { Op::Check };
         request.details = self.details;
         request.spellings = &self.endpoints;
         request.is_case_sensitive = self.is_case_sensitive;

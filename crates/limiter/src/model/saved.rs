@@ -1,6 +1,7 @@
 //! The usage of a bucket in a form that outlives the process: it has no rule number and no clock
 //! reading.
 
+use super::limit_record::LimitRecord;
 use super::request::Terms;
 
 /// The usage of one bucket at the moment of saving.
@@ -14,6 +15,13 @@ pub struct SavedBucket {
     pub terms: Option<Terms>,
     /// What the bucket has spent.
     pub usage: SavedUsage,
+}
+
+impl SavedBucket {
+    /// Whether it has a key's usage. It may instead describe a full bucket, or a limit.
+    pub fn has_usage(&self) -> bool {
+        self.usage != SavedUsage::Nothing && !LimitRecord::is_one(self)
+    }
 }
 
 /// What a bucket has spent, by algorithm.

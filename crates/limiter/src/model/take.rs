@@ -20,7 +20,7 @@ pub struct Take {
     pub op: TakeOp,
     /// The buckets, each of them once.
     pub buckets: Vec<TakeBucket>,
-    /// What a leader of release 0.3.0 ignores.
+    /// What else the leader must know of those buckets.
     pub notes: Vec<TakeNote>,
 }
 

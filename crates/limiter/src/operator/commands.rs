@@ -152,7 +152,9 @@ impl Registers {
             if key == NO_KEY || *key == *masked {
                 pooled.insert(hash);
             }
-            if let Some(follower) = follower_of(state, rule, key).filter(|it| !self.is_active(it)) {
+            if let Some(follower) =
+                follower_of(state, rule, hash, key).filter(|it| !self.is_active(it))
+            {
                 followers.insert(follower, (self.rows[target].version, active));
             }
         }
@@ -375,12 +377,15 @@ fn restore_scheme(state: &LimiterState, command: &mut OperatorCommand) {
     }
 }
 
-/// The bucket of `KEY` in the rule `id`, if `key` is like `Bearer KEY` and the rule counts by it alone.
-fn follower_of(state: &LimiterState, id: u64, key: &[u8]) -> Option<CommandTarget> {
-    let key = also_reached_key(key)?;
+/// The bucket of `KEY` in the rule `id`, if the bucket `hash` of `key` is that of `Bearer KEY` or the like.
+fn follower_of(state: &LimiterState, id: u64, hash: u64, key: &[u8]) -> Option<CommandTarget> {
     let plan = state.plan();
     let rule = plan.rule_by_id(id).filter(|rule| rule.template.is_key())?;
-    let hash = state.hasher.hash_listed(id, &rule.template, &key);
+    let hash = match also_reached_key(key) {
+        Some(key) => state.hasher.hash_listed(id, &rule.template, &key),
+        // A mask hides the scheme, and release 0.9.0 has stored some keys without it.
+        None => plan.bare_bucket(&state.hasher, hash, key)?,
+    };
     Some(CommandTarget::Override { rule: id, hash })
 }
 

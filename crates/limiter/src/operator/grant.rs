@@ -1,8 +1,8 @@
 //! Returns units to the buckets of a key.
 
-use crate::bucket::Spent;
+use crate::bucket::{Freed, Spent};
 use crate::ledger::LedgerTable;
-use crate::model::{BucketId, Op, Operated, OperationError, Request, Spend, SpendKind, When};
+use crate::model::{BucketId, Gap, Op, Operated, OperationError, Request, Spend, SpendKind, When};
 use crate::plan::{Matched, Rule};
 use crate::state::LimiterState;
 use crate::store::LockedShard;
@@ -25,6 +25,9 @@ pub(super) fn grant(
     // The key may have a bucket in the per-request limit too, which no condition matches.
     let rules = plan.matched(request, &mut buffer).chain(plan.per_request());
     let mut grant = Grant::new(state, units, granted);
+    if state.sync.is_some() {
+        grant.gaps = state.reactions.gaps.open(&state.history, &plan, state.store.now(now_ns));
+    }
     for rule in rules.filter(|rule| limit.is_none_or(|name| plan.has_name(rule, name))) {
         // A command for all limits passes over the slots, but one that names their limit is a mistake.
         if rule.has_slots() {
@@ -36,12 +39,15 @@ pub(super) fn grant(
         }
         // Without a value that the rule's key needs, the command names none of its buckets.
         let Ok((hash, _)) = state.hasher.hash(rule.id, &rule.template, request) else { continue };
-        // Under this lock, no settlement comes between a reset and the end of the returns.
-        let mut ledger = state.ledger.lock();
-        let mut shard = plan.lock(now_ns, hash);
-        grant.clear_lockout(&mut shard, rule, hash)?;
-        if grant.return_units(shard, rule, hash) {
-            end_returns(state, &mut ledger, now_ns, hash, rule.is_per_node);
+        let of_segments = state.hasher.hash_spellings(rule.id, &rule.template, request);
+        for hash in std::iter::once(hash).chain(of_segments) {
+            // Under this lock, no settlement comes between a reset and the end of the returns.
+            let mut ledger = state.ledger.lock();
+            let mut shard = plan.lock(now_ns, hash);
+            grant.clear_lockout(&mut shard, rule, hash)?;
+            if grant.return_units(shard, rule, hash) {
+                end_returns(state, &mut ledger, now_ns, hash, rule.is_per_node);
+            }
         }
     }
     grant.finish(limit.is_some())
@@ -59,12 +65,21 @@ struct Grant<'g> {
     operated: Operated,
     /// A bucket has stayed as it was, because it could not become hot.
     lacks_room: bool,
+    /// Where this member has dropped usage that its peers may still count.
+    gaps: Vec<Gap>,
 }
 
 impl<'g> Grant<'g> {
     fn new(state: &'g LimiterState, units: u64, granted: &'g mut Vec<BucketId>) -> Self {
-        let operated = Operated::default();
-        Self { state, units, granted, cleared_steps: Vec::new(), operated, lacks_room: false }
+        Self {
+            state,
+            units,
+            granted,
+            cleared_steps: Vec::new(),
+            operated: Operated::default(),
+            lacks_room: false,
+            gaps: Vec::new(),
+        }
     }
 
     /// Any grant keeps the key's earlier denials from starting a block, as a return does. Only a reset
@@ -94,6 +109,8 @@ impl<'g> Grant<'g> {
         let id = BucketId { rule_number: rule.rule_number, hash };
         let result = grant_to(&mut shard, id, self.units);
         let is_emptied = matches!(result, Ok(1..)) && is_unused(&mut shard, id);
+        let frees_peers = rule.is_in_gap(&self.gaps, hash)
+            && result.as_ref().is_ok_and(|it| free_at_peers(&mut shard, id, self.units, *it));
         let at_ns = shard.now.ns;
         drop(shard);
         self.lacks_room |= result == Err(OperationError::NoRoom);
@@ -101,8 +118,10 @@ impl<'g> Grant<'g> {
         let Ok(units) = result else { return false };
         self.operated.changed += 1;
         self.operated.units = self.operated.units.saturating_add(units);
-        if units > 0 {
+        if units > 0 || frees_peers {
             self.granted.push(id);
+        }
+        if units > 0 {
             tell_witness(self.state, at_ns, id, units);
         }
         is_emptied || self.units == u64::MAX
@@ -146,6 +165,16 @@ pub(super) fn grant_to(
         }
         Ok(freed.total(granted))
     })
+}
+
+/// Makes the peers free up to `units` of the bucket `id`, of which this node has found only `returned`. It may
+/// have evicted the rest, which is at most the capacity. Returns whether that is any more.
+fn free_at_peers(shard: &mut LockedShard<'_>, id: BucketId, units: u64, returned: u64) -> bool {
+    let total = shard.with_room(id, 0, |bucket| {
+        let freed = Freed { repeated: units.min(bucket.parameters.capacity()), ..Freed::default() };
+        bucket.return_at_least(returned, &freed)
+    });
+    total.is_some_and(|total| total > returned)
 }
 
 /// Whether the bucket `id` counts no usage, and remembers none that a return would reach.

@@ -30,7 +30,7 @@ pub(crate) fn operate(
     granted: &mut Vec<BucketId>,
 ) -> Result<Operated, OperationError> {
     let ban_of = |subject| ban_of(state, commands, now_ns, subject);
-    let (target, effect) = match operation {
+    let (targets, effect) = match operation {
         Operation::Reset { request, limit } => {
             return grant::grant(state, now_ns, request, *limit, u64::MAX, granted);
         }
@@ -38,7 +38,7 @@ pub(crate) fn operate(
             return grant::grant(state, now_ns, request, *limit, *units, granted);
         }
         Operation::Ban { subject, for_ns } => {
-            (ban_of(subject)?, Some(CommandEffect { for_ns: *for_ns, parameters: None }))
+            (vec![ban_of(subject)?], Some(CommandEffect { for_ns: *for_ns, parameters: None }))
         }
         Operation::Unban { subject } => {
             let mut changed = commands.issue(state, now_ns, ban_of(subject)?, None)?;
@@ -49,17 +49,21 @@ pub(crate) fn operate(
             return Ok(Operated { changed: changed.into(), units: 0 });
         }
         Operation::Override { request, limit, quota, for_ns } => {
-            let (id, target) = override_of(state, request, limit)?;
+            let (id, targets) = override_of(state, request, limit)?;
             // An invalid quota must not become a command that peers replicate.
             quota::compile(&state.plan(), id, Some(quota))
                 .map_err(|why| OperationError::Quota(why.to_string()))?;
             let key = stored_key(state, request);
             let parameters = KeyParameters::of(quota).map(|parameters| (key, parameters));
-            (target, Some(CommandEffect { for_ns: *for_ns, parameters }))
+            (targets, Some(CommandEffect { for_ns: *for_ns, parameters }))
         }
         Operation::EndOverride { request, limit } => (override_of(state, request, limit)?.1, None),
     };
-    Ok(Operated { changed: commands.issue(state, now_ns, target, effect)?.into(), units: 0 })
+    let mut has_changed = false;
+    for target in targets {
+        has_changed |= commands.issue(state, now_ns, target, effect.clone())?;
+    }
+    Ok(Operated { changed: has_changed.into(), units: 0 })
 }
 
 fn ban_of(
@@ -102,12 +106,12 @@ fn stored_key(state: &LimiterState, request: &Request<'_>) -> Vec<u8> {
     }
 }
 
-/// The bucket of `request` in the limit `name`.
+/// The bucket of `request` in the limit `name`, and a target for each of its spellings.
 fn override_of(
     state: &LimiterState,
     request: &Request<'_>,
     name: &str,
-) -> Result<(BucketId, CommandTarget), OperationError> {
+) -> Result<(BucketId, Vec<CommandTarget>), OperationError> {
     request.validate().map_err(OperationError::Request)?;
     let plan = state.plan();
     let rule = plan
@@ -117,5 +121,7 @@ fn override_of(
     let (hash, _) =
         state.hasher.hash(rule.id, &rule.template, request).map_err(|_| OperationError::NoLimit)?;
     let id = BucketId { rule_number: rule.rule_number, hash };
-    Ok((id, CommandTarget::Override { rule: rule.id, hash }))
+    let of_segments = state.hasher.hash_spellings(rule.id, &rule.template, request);
+    let hashes = std::iter::once(hash).chain(of_segments);
+    Ok((id, hashes.map(|hash| CommandTarget::Override { rule: rule.id, hash }).collect()))
 }

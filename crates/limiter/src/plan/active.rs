@@ -13,7 +13,9 @@ use super::names::Names;
 use super::owners::MemoryBudget;
 use super::rule::{Rule, RuleGenerations};
 use crate::bucket::{Parameters, Space};
-use crate::model::{BucketId, NO_KEY, Quota, RULES_MAX, RuleNumber};
+use crate::model::{
+    BucketId, NO_KEY, Quota, RULES_MAX, RuleNumber, also_reached_key, has_short_scheme,
+};
 use crate::repairs::BucketSet;
 
 /// A plan that a limiter has activated. A shard adopts it when it is first locked with it.
@@ -43,6 +45,15 @@ pub(crate) struct ActivePlan {
     rule_numbers: OnceLock<HashMap<u64, RuleNumber>>,
     /// That of each limit and override, by the [`limit_part`] of its id.
     limit_numbers: OnceLock<HashMap<u64, RuleNumber>>,
+    /// The bucket of `KEY`, by that of each listed `Bearer KEY`. Only key overrides need it.
+    bare_buckets: OnceLock<HashMap<u64, BareBucket>>,
+}
+
+#[derive(Debug)]
+struct BareBucket {
+    hash: u64,
+    /// The mask of `KEY`, if the entry may as well be a name, as `Token Labs` is.
+    short_mask: Option<Box<[u8]>>,
 }
 
 #[derive(Debug)]
@@ -85,6 +96,7 @@ impl ActivePlan {
             moves: CustomerMoves::default(),
             rule_numbers: OnceLock::new(),
             limit_numbers: OnceLock::new(),
+            bare_buckets: OnceLock::new(),
         }
     }
 
@@ -153,6 +165,32 @@ impl ActivePlan {
             || self.rules().iter().map(|rule| (limit_part(rule.id), rule.rule_number)).collect();
         let of_limit = || self.limit_numbers.get_or_init(limit_numbers).get(&limit_part(id));
         self.rule(*self.rule_numbers.get_or_init(rule_numbers).get(&id).or_else(of_limit)?)
+    }
+
+    /// The hash of the bucket of `KEY`, if `hash` is that of a row or of `keys` like `Bearer KEY`. For an entry
+    /// with a short scheme, the override's `stored_key` must show that it was meant for `KEY`.
+    pub(crate) fn bare_bucket(
+        &self,
+        hasher: &BucketHasher,
+        hash: u64,
+        stored_key: &[u8],
+    ) -> Option<u64> {
+        let all = self.bare_buckets.get_or_init(|| {
+            let mut all = HashMap::new();
+            for rule in self.rules().iter().filter(|rule| rule.template.is_key()) {
+                let hash_of = |key: &[u8]| hasher.hash_listed(rule.id, &rule.template, key);
+                let rows = rule.customers().into_iter().flat_map(|it| it.keys_after(b""));
+                for entry in rows.chain(self.keys_of(rule).iter().map(Vec::as_slice)) {
+                    let Some(key) = also_reached_key(entry) else { continue };
+                    let short_mask =
+                        has_short_scheme(entry).then(|| hasher.digester().mask(&key).into());
+                    all.insert(hash_of(entry), BareBucket { hash: hash_of(&key), short_mask });
+                }
+            }
+            all
+        });
+        let bare = all.get(&hash)?;
+        bare.short_mask.as_deref().is_none_or(|it| it == stored_key).then_some(bare.hash)
     }
 
     /// Like [`Self::rule_by_id`], unless the rule counts nothing. Its buckets are retired then.

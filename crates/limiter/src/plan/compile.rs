@@ -433,6 +433,8 @@ fn key_list(selector: &Selector, template: &KeyTemplate) -> Result<Option<Listed
             return Err(format!("a listed key is not 1 to {VALUE_BYTES_MAX} bytes"));
         }
         values.push(template.normalise(source, key).as_slice().to_vec());
+        let spellings = template.spellings_of(&template.request_of(key));
+        values.extend(spellings.into_iter().flatten().map(|it| it.1));
     }
     values.compact_sort();
     values.dedup();

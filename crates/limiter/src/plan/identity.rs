@@ -114,6 +114,34 @@ impl BucketHasher {
         self.hash(id, template, &template.request_of(key)).expect("the key is the only source").0
     }
 
+    /// The buckets of the [other spellings](KeyTemplate::spellings_of) of the key in `request`.
+    pub(crate) fn hash_spellings(
+        &self,
+        id: u64,
+        template: &KeyTemplate,
+        request: &Request<'_>,
+    ) -> Vec<u64> {
+        let spellings = template.spellings_of(request);
+        spellings.iter().filter_map(|it| self.hash_spelling(id, template, request, it)).collect()
+    }
+
+    /// The bucket of `request`, if its attributes have the values in `spelling`.
+    pub(crate) fn hash_spelling(
+        &self,
+        id: u64,
+        template: &KeyTemplate,
+        request: &Request<'_>,
+        spelling: &[(&str, Vec<u8>)],
+    ) -> Option<u64> {
+        let mut respelt = request.clone();
+        for (name, value) in &mut respelt.attributes {
+            if let Some((_, segment)) = spelling.iter().find(|it| it.0.as_bytes() == *name) {
+                *value = segment;
+            }
+        }
+        Some(self.hash(id, template, &respelt).ok()?.0)
+    }
+
     /// A single part starts at a word boundary, where SipHash needs half the instructions.
     #[inline(never)]
     fn hash_key(&self, id: u64, key: &[u8]) -> u64 {

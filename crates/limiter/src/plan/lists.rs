@@ -157,10 +157,9 @@ impl Bans {
         // The ban of a credential has only its mask, which costs a hash to compute.
         let find_mask = |key: &[u8]| self.has_masks.then(|| find(&digester.mask(key))).flatten();
         find_mask(request.key).or_else(|| {
-            // A digest does not reveal the key behind its scheme. No gateway has ever sent a scheme.
+            // A digest does not reveal the key behind its scheme.
             let is_long = BEARER.len() + request.key.len() > OPERATION_KEY_BYTES_MAX;
-            let is_forwarded = !request.spellings.is_empty();
-            if is_forwarded || !(self.has_masks || is_long) {
+            if !self.has_masks && !is_long {
                 return None;
             }
             let whole = [BEARER, request.key].concat();

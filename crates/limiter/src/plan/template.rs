@@ -36,6 +36,8 @@ pub(crate) struct KeyTemplate {
     is_address: bool,
     /// Fills the attributes that a request lacks.
     path: Option<Arc<PathValues>>,
+    /// See [`Limit::with_case_sensitive_paths`].
+    has_case_sensitive_paths: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -119,6 +121,7 @@ impl KeyTemplate {
                 has_keyless_row: false,
                 is_address: false,
                 path: None,
+                has_case_sensitive_paths: false,
             });
         }
         let mut parts = Vec::new();
@@ -156,6 +159,7 @@ impl KeyTemplate {
             has_keyless_row: false,
             is_address: text == "{ip}",
             path: None,
+            has_case_sensitive_paths: false,
         })
     }
 
@@ -177,7 +181,27 @@ impl KeyTemplate {
     pub(super) fn with_path(&self, limit: &Limit, selector: &Selector) -> Result<Self, String> {
         let fields: Vec<_> = self.attributes().filter(|it| limit.may_read_from_path(it)).collect();
         let path = PathValues::compile(&fields, selector, self.path.as_ref())?;
-        Ok(Self { path, ..self.clone() })
+        let has_case_sensitive_paths = path.is_some() && limit.has_case_sensitive_paths;
+        Ok(Self { path, has_case_sensitive_paths, ..self.clone() })
+    }
+
+    /// The other spellings of the attributes of `request` in a path. Each lists those that differ.
+    ///
+    /// An operator names a key as the database has it. A check that sends it as an attribute counts under that
+    /// spelling. But a segment has escapes, and in a forwarded request it is in lower case. Each has its own bucket.
+    pub(crate) fn spellings_of(&self, request: &Request<'_>) -> Vec<Vec<(&str, Vec<u8>)>> {
+        let Some(path) = &self.path else { return Vec::new() };
+        let mut spellings = [Vec::new(), Vec::new()];
+        for name in self.attributes() {
+            let Some(value) = request.attribute(name) else { continue };
+            let segments = path.as_segments(name, value, self.has_case_sensitive_paths);
+            for (spelling, segment) in spellings.iter_mut().zip(segments.into_iter().flatten()) {
+                spelling.extend((segment != value).then_some((name, segment)));
+            }
+        }
+        let mut others = Vec::from_iter(spellings.into_iter().filter(|it| !it.is_empty()));
+        others.dedup();
+        others
     }
 
     /// The attributes that some endpoint of the rule fills.

@@ -5,19 +5,18 @@ use parking_lot::Mutex;
 
 use super::Reactions;
 use crate::algorithm::Now;
-use crate::bucket::Parameters;
-use crate::counters::{Coverage, KeyDoubts};
-use crate::model::{BucketId, BucketOwner, Calendar, LoadMode, SavedBucket, SavedUsage};
+use crate::bucket::{Parameters, Sampler};
+use crate::counters::Coverage;
+use crate::model::{
+    BucketId, BucketOwner, Calendar, CountedSpan, LimitRecord, LoadMode, SavedBucket,
+};
 use crate::plan::{ActivePlan, Plan, Rule, unkeyed_hash};
 
-/// Turns the identity of a limit into that of the record with the beginning and a hash of the calendar.
-const COUNTING: u64 = u64::from_le_bytes(*b"counting");
-/// The same for the record with the last flood, the last loss and a digest of the table's keys.
-const INCIDENTS: u64 = u64::from_le_bytes(*b"incident");
-/// The same for the records with the doubts of one key each.
-const DOUBTS: u64 = u64::from_le_bytes(*b"doubtful");
-/// The hash of the first two. A comparison of this bucket carries all records to the peers.
-pub(crate) const COVERAGE_HASH: u64 = 0;
+/// A comparison of the bucket with this hash carries a limit's coverage to the peers. It is in the last part,
+/// so a node vouches for a period only once it has all buckets.
+pub(crate) const COVERAGE_HASH: u64 = u64::MAX;
+/// A wall clock before 2026 is wrong, however long it has held.
+const PLAUSIBLE_UNIX_NS_MIN: u64 = 1_767_225_600 * REVIEW_EVERY_NS;
 const REVIEW_EVERY_NS: u64 = 1_000_000_000;
 /// To forget old doubts takes a walk through all of them.
 const FORGET_EVERY_NS: u64 = 3_600 * REVIEW_EVERY_NS;
@@ -38,7 +37,13 @@ struct LastReview {
 impl Reactions {
     /// Begins the coverage of new limits, and lists what the peers must learn. `lost_takes` reads how many
     /// calls have not reached the leader of the exact limits. It works at most once a second.
-    pub(crate) fn review_coverage(&self, plan: &Plan, now: Now, lost_takes: impl FnOnce() -> u64) {
+    pub(crate) fn review_coverage(
+        &self,
+        plan: &Plan,
+        now: Now,
+        trusts_wall: bool,
+        lost_takes: impl FnOnce() -> u64,
+    ) {
         let mut last = self.coverage.last.lock();
         if now.ns < last.next_ns {
             return;
@@ -55,6 +60,9 @@ impl Reactions {
             let coverage = rule.coverage();
             if has_lost_takes && rule.is_exact() {
                 coverage.note_loss(now.unix_ns);
+            }
+            if trusts_wall && now.unix_ns >= PLAUSIBLE_UNIX_NS_MIN {
+                coverage.lower_future(now.unix_ns);
             }
             if !rule.has_calendar() {
                 coverage.end();
@@ -126,6 +134,22 @@ impl Rule {
         self.customers.as_ref().map_or(0, |it| it.keys_digest)
     }
 
+    /// Notes that the buckets have all usage until the Unix time `until_ns`, but may lack some since.
+    pub(crate) fn interrupt_coverage(&self, until_ns: u64) {
+        let periods = self.all_parameters().filter_map(|it| Some(it.window()?.rate().period_ns));
+        self.coverage().interrupt(until_ns, periods.min().unwrap_or(u64::MAX));
+    }
+
+    /// Notes that the key of the bucket `hash` has passed without being counted, if it has a calendar.
+    #[cold]
+    pub(crate) fn note_uncounted(&self, hash: u64, now: Now) {
+        let parameters = self.parameters_of(hash).filter(|it| it.has_calendar());
+        if let Some(window) = parameters.and_then(Parameters::window) {
+            let start_ms = window.count_at(None, now).start_ms;
+            self.coverage().note_uncounted(hash, start_ms.saturating_mul(1_000_000));
+        }
+    }
+
     /// Notes that the bucket `hash` lacks usage for want of room. That casts no doubt on the keys that a
     /// table lists, unless it is one of them.
     #[cold]
@@ -144,48 +168,58 @@ pub(crate) fn save_coverage(
     out: &mut Vec<SavedBucket>,
 ) {
     for rule in plan.rules().iter().filter(|it| is_wanted(it) && it.has_calendar()) {
-        // A merge carries only windows, so these have the form of ended ones.
-        let mut add = |kind: u64, hash, units| {
-            let usage = SavedUsage::Window { start_ms: 0, length_ms: 1, left_ns: 0, units };
-            out.push(SavedBucket { rule: rule.id ^ kind, hash, terms: None, usage });
-        };
+        let mut add = |record: LimitRecord| out.push(record.to_saved(rule.id));
         let coverage = rule.coverage();
         let [flood, loss] = coverage.incidents();
-        add(COUNTING, COVERAGE_HASH, [coverage.since(), rule.calendar_hash(), 0]);
-        add(INCIDENTS, COVERAGE_HASH, [flood, loss, rule.keys_digest()]);
+        add(LimitRecord::Counting {
+            since: coverage.since(),
+            earlier: coverage.earlier(),
+            calendar_hash: rule.calendar_hash(),
+        });
+        add(LimitRecord::Incidents { flood, loss, keys_digest: rule.keys_digest() });
         for (hash, doubts) in coverage.doubts() {
-            add(DOUBTS, hash, [doubts.flood, doubts.moved, 0]);
+            add(LimitRecord::Doubts { hash, doubts });
         }
     }
 }
 
-/// Adopts `saved`, and returns whether that is a record of [`save_coverage`]. A peer's has no `mode`.
-pub(crate) fn load_coverage(
+/// Adopts `saved`, and returns whether that is a [`LimitRecord`] of a limit in `plan`. Only a member has a
+/// `sampler`, and a peer's record has no `mode`.
+pub(crate) fn load_limit_record(
     plan: &ActivePlan,
+    sampler: Option<&Sampler>,
     saved: &SavedBucket,
     mode: Option<LoadMode>,
 ) -> bool {
-    let SavedUsage::Window { start_ms: 0, length_ms: 1, left_ns: 0, units } = saved.usage else {
-        return false;
-    };
-    let rule_of = |kind: u64| plan.rule_by_id(saved.rule ^ kind);
-    if let Some(rule) = rule_of(COUNTING) {
-        let [since, calendar_hash, _] = units;
-        // The periods of another calendar are not this one's.
-        let since = if calendar_hash == rule.calendar_hash() { since } else { Coverage::NEVER };
-        rule.coverage().adopt_since(since, mode == Some(LoadMode::Replace));
-    } else if let Some(rule) = rule_of(INCIDENTS) {
-        let [flood, loss, keys_digest] = units;
-        rule.coverage().adopt_incidents([flood, loss]);
-        // A peer that lacks some rows names their keys once it has them.
-        if mode.is_some() {
-            rule.coverage().compare_rows(keys_digest != rule.keys_digest());
+    let decoded = LimitRecord::from_saved(saved, |id| plan.rule_by_id(id).is_some());
+    let Some((id, record)) = decoded else { return false };
+    let rule = plan.rule_by_id(id).expect("the record has a known limit");
+    let coverage = rule.coverage();
+    match record {
+        LimitRecord::Counting { since, earlier, calendar_hash } => {
+            let replaces = mode == Some(LoadMode::Replace);
+            // The periods of another calendar are not this one's.
+            if calendar_hash == rule.calendar_hash() {
+                coverage.adopt_runs(since, earlier, replaces);
+            } else {
+                coverage.adopt_runs(Coverage::NEVER, CountedSpan::default(), replaces);
+            }
         }
-    } else if let Some(rule) = rule_of(DOUBTS) {
-        let [flood, moved, _] = units;
-        rule.coverage().adopt_doubts(saved.hash, KeyDoubts { flood, moved });
-    } else {
-        return false;
+        LimitRecord::Incidents { flood, loss, keys_digest } => {
+            coverage.adopt_incidents([flood, loss]);
+            // A peer that lacks some rows names their keys once it has them.
+            if mode.is_some() {
+                coverage.compare_rows(keys_digest != rule.keys_digest());
+            }
+        }
+        LimitRecord::Doubts { hash, doubts } => _ = coverage.adopt_doubts(hash, doubts),
+        // The debt of a plan that is gone is not that of its limit.
+        LimitRecord::ToleratedDebt(_) if rule.id() != id => {}
+        LimitRecord::ToleratedDebt(debt) => {
+            if let Some((sampler, parameters)) = sampler.zip(rule.parameters()) {
+                sampler.adopt_debt(parameters, debt);
+            }
+        }
     }
     true
 }

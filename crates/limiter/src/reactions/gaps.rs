@@ -9,8 +9,8 @@ use parking_lot::Mutex;
 use crate::algorithm::Now;
 use crate::bucket::Parameters;
 use crate::history::SharedHistory;
-use crate::model::{Gap, RuleNumber, RuleTag};
-use crate::plan::Plan;
+use crate::model::{BucketOwner, Gap, RuleNumber, RuleTag};
+use crate::plan::{Plan, Rule};
 
 /// The drops that the history has yet to get, because checks never take its lock.
 #[derive(Debug, Default)]
@@ -64,8 +64,26 @@ impl Gaps {
         });
     }
 
+    /// Returns the gaps that this node has now.
+    pub(crate) fn open(&self, history: &SharedHistory, plan: &Plan, now: Now) -> Vec<Gap> {
+        self.record(history, plan, now);
+        history.with(|history| history.origins.gaps()).gaps(now.unix_ns).map(|it| it.gap).collect()
+    }
+
     /// A number that grows whenever [`Self::record`] finds new drops.
     pub(crate) fn changes(&self) -> u64 {
         self.changes.load(Ordering::Relaxed)
+    }
+}
+
+impl Rule {
+    /// Whether its bucket `hash` lies in one of `gaps`.
+    pub(crate) fn is_in_gap(&self, gaps: &[Gap], hash: u64) -> bool {
+        let tag = RuleTag::from_id(self.id);
+        gaps.iter().any(|gap| match self.owner_of(hash) {
+            // No limit evicts a listed key.
+            BucketOwner::Listed => gap.covers(Gap::Lost(tag)),
+            _ => gap.covers(Gap::Evicted(tag)),
+        })
     }
 }

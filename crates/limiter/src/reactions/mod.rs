@@ -16,7 +16,7 @@ use compact::SortedMap;
 use parking_lot::Mutex;
 
 use self::coverage::CoverageReview;
-pub(crate) use self::coverage::{COVERAGE_HASH, load_coverage, save_coverage};
+pub(crate) use self::coverage::{COVERAGE_HASH, load_limit_record, save_coverage};
 use self::gaps::Gaps;
 use self::statistics::ShareStatistics;
 use crate::algorithm::Now;

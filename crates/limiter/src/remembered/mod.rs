@@ -11,7 +11,7 @@ use std::ops::RangeInclusive;
 use compact::CompactSort;
 use smallvec::SmallVec;
 
-pub(crate) use self::usage::RememberedUsage;
+pub(crate) use self::usage::{PresentUsage, RememberedUsage};
 use crate::algorithm::{Counter, Now};
 use crate::bucket::{Freed, Parameters, Sides, Spent, saturated};
 use crate::model::{MergeBase, Op, SavedBucket, TailRow, When};
@@ -22,6 +22,14 @@ pub(crate) const REMEMBERED: u64 = u64::from_le_bytes(*b"remember");
 /// What one bucket remembers. The usage that lasts longest is first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Remembered(SmallVec<[RememberedUsage; 1]>);
+
+/// The base of one bucket's merge.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct BucketBase {
+    pub(crate) side: MergeBase,
+    /// Whether that is one side, whose bucket would have all usage that suits this node's quota.
+    pub(crate) is_uncut: bool,
+}
 
 impl Remembered {
     /// With more usages than this, the one goes whose units last least.
@@ -178,11 +186,10 @@ impl Remembered {
 
     /// Merges what two members remember, by the rule of `bucket/merge.rs`: the usage of the `base`, plus the
     /// `late` rows of the other side. If both sides can be the base, or neither can, the larger sums stay.
-    /// A base `is_uncut` if its bucket would have all usage that suits `parameters`.
     pub(crate) fn merge(
         Sides { mut own, mut theirs }: Sides<Self>,
         late: &Sides<Vec<TailRow>>,
-        (base, is_uncut): (MergeBase, bool),
+        BucketBase { side: base, is_uncut }: BucketBase,
         raise: Option<&Parameters>,
         parameters: &Parameters,
         now: Now,
@@ -224,7 +231,15 @@ impl Remembered {
         // raise must not take that off in place of the older usage.
         let mut rows: Vec<_> = late.iter().collect();
         rows.compact_sort_by_key(|row| (row.units < 0) == raise.is_none());
+        let before = self.0.clone();
         rows.iter().for_each(|row| self.receive(row.when, row.units, raise, parameters, now));
+        // The history of an outlived period has expired with it, so the rows that it has already seem late too.
+        for usage in self.0.iter_mut().filter(|it| it.is_outlived()) {
+            let units =
+                before.iter().filter(|it| it.is_outlived()).map(|it| it.units(now.ns)).max();
+            let added = usage.units(now.ns).saturating_sub(units.unwrap_or(0));
+            usage.add(-saturated(added.into()), None, now.ns);
+        }
         // A side that has reset most of this usage, and remembers none, has nothing left of what it has
         // seen. Its rows need not add up to that, because those of its earlier returns may have expired.
         if is_other_blank {

@@ -11,6 +11,8 @@ const TOLERANCE_NS: u64 = 2_000 * MS;
 const TRANSIT_NS_MAX: u64 = 60_000 * MS;
 /// Marks the saved start of a counter. Former releases take it for the usage of a former quota.
 const IS_COUNTER: u64 = 1 << 63;
+/// Marks the saved start of an [outlived](RememberedUsage::outlived) period.
+const IS_OUTLIVED: u64 = 1 << 62;
 
 /// It has the shape of a sliding window, whatever the algorithm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,7 +28,7 @@ pub(crate) struct RememberedUsage {
     /// The time from its beginning to its end.
     span_ms: u64,
     ends_ns: u64,
-    /// The start of its window in Unix time, or 0 without one. See also [`IS_COUNTER`].
+    /// The start of its window in Unix time, or 0 without one. See also [`IS_COUNTER`] and [`IS_OUTLIVED`].
     start_ms: u64,
 }
 
@@ -52,43 +54,48 @@ impl RememberedUsage {
         parameters: &Parameters,
         now_ns: u64,
     ) -> Option<Self> {
-        let (fixed, life_ns) = match *saved {
+        let usage = match *saved {
             SavedUsage::Nothing => return None,
             SavedUsage::Level { missing, per_ns, per_unit } => {
                 let missing = missing.checked_sub(age_ns.checked_mul(per_ns)?)?;
                 return Self::level(missing, [per_ns, per_unit.max(1)], life_ns_max, now_ns);
             }
-            SavedUsage::Window { start_ms, length_ms, left_ns, units: [previous, current, _] }
-                if parameters.is_fixed() =>
-            {
-                let counter =
-                    Self::counter(start_ms, length_ms, left_ns.checked_sub(age_ns)?, now_ns);
-                // The largest number is the leader's mark of an emptied row.
-                let interim = if previous < u64::MAX { previous } else { 0 };
-                let counter = counter.filter(|_| current > 0 || interim > 0);
-                return counter.map(|it| Self { fixed: current, interim, ..it });
+            SavedUsage::Window { start_ms, length_ms, left_ns, units } if parameters.is_fixed() => {
+                let left_ns = left_ns.checked_sub(age_ns)?;
+                return Self::counter(start_ms, length_ms, left_ns, now_ns)?.with_windows(units);
             }
-            SavedUsage::Window { length_ms, left_ns, units: [previous, current, _], .. } => {
+            SavedUsage::Window { start_ms, length_ms, left_ns, units: [previous, current, _] } => {
                 let weighted = part(previous, left_ns.saturating_sub(age_ns) / MS, length_ms);
                 let next_ns = if current > 0 { length_ms.saturating_mul(MS) } else { 0 };
                 let life_ns = left_ns.saturating_add(next_ns).checked_sub(age_ns)?;
-                (current.saturating_add(weighted), life_ns)
+                let fixed = current.saturating_add(weighted);
+                Self { fixed, start_ms, ..Self::lasting(life_ns, now_ns) }
             }
-            SavedUsage::Log(ref ages) if let Some(period_ms) = saved.log_period_ms() => {
-                let left_ms =
-                    |age_ms: u64| period_ms.saturating_sub(age_ms.saturating_add(age_ns / MS));
-                let counting = ages.iter().filter(|(age_ms, _)| left_ms(*age_ms) > 0);
-                let units = counting.map(|(_, units)| *units).fold(0, u64::saturating_add);
-                let (newest_ms, _) = ages[0];
-                (units, left_ms(newest_ms).saturating_mul(MS))
-            }
-            SavedUsage::Log(ref ages) => {
-                (ages.iter().map(|it| it.1).fold(0, u64::saturating_add), life_ns_max)
-            }
+            SavedUsage::Log(ref ages) => match saved.log_period_ms() {
+                Some(period_ms) => Self::log(ages, period_ms, age_ns, now_ns),
+                None => {
+                    let fixed = ages.iter().map(|it| it.1).fold(0, u64::saturating_add);
+                    Self { fixed, ..Self::lasting(life_ns_max, now_ns) }
+                }
+            },
         };
-        let start_ms = if let SavedUsage::Window { start_ms, .. } = *saved { start_ms } else { 0 };
-        let usage = Self { fixed, start_ms, ..Self::lasting(life_ns, now_ns) };
         (usage.units(now_ns) > 0).then_some(usage)
+    }
+
+    /// This counter with the units of its previous and its current window, unless both are empty.
+    fn with_windows(self, [previous, current, _]: [u64; 3]) -> Option<Self> {
+        // The largest number is the leader's mark of an emptied row.
+        let interim = if previous < u64::MAX { previous } else { 0 };
+        (current > 0 || interim > 0).then_some(Self { fixed: current, interim, ..self })
+    }
+
+    /// A log whose units had these `ages`, newest first, `age_ns` ago. All count as long as the newest.
+    fn log(ages: &[(u64, u64)], period_ms: u64, age_ns: u64, now_ns: u64) -> Self {
+        let left_ms = |age_ms: u64| period_ms.saturating_sub(age_ms.saturating_add(age_ns / MS));
+        let counting = ages.iter().filter(|(age_ms, _)| left_ms(*age_ms) > 0);
+        let fixed = counting.map(|(_, units)| *units).fold(0, u64::saturating_add);
+        let (newest_ms, _) = ages[0];
+        Self { fixed, ..Self::lasting(left_ms(newest_ms).saturating_mul(MS), now_ns) }
     }
 
     /// A level that lacks `missing` ticks. It begins with whole units, as much earlier as their rest has taken to
@@ -109,6 +116,39 @@ impl RememberedUsage {
         let span_ms = (whole / per_ns).div_ceil(MS);
         let ends_ns = now_ns.saturating_add(part(span_ms.saturating_mul(MS), missing, whole));
         Some(Self { refilling, span_ms, ends_ns, ..Self::lasting(0, now_ns) })
+    }
+
+    /// Describes a calendar's period that was `saved` with `age_ns` and still ran then, if the wall clock says
+    /// that it is gone. That clock may be wrong, so the units wait for as long as the period had left. Like those
+    /// of a former quota, they grow with all that the key spends meanwhile.
+    pub(crate) fn outlived(
+        saved: &SavedUsage,
+        age_ns: u64,
+        parameters: &Parameters,
+        now: Now,
+    ) -> Option<Self> {
+        let SavedUsage::Window { start_ms, length_ms, left_ns, units: [_, fixed @ (1..), _] } =
+            *saved
+        else {
+            return None;
+        };
+        let window = parameters.window().filter(|_| parameters.has_calendar())?;
+        let life_ns = left_ns.checked_sub(age_ns)?;
+        let is_own = !parameters.is_other_counter(When::Window { start_ms, length_ms }, now);
+        let usage =
+            Self { fixed, start_ms: start_ms | IS_OUTLIVED, ..Self::lasting(life_ns, now.ns) };
+        (is_own && window.has_outlived(start_ms, now)).then_some(usage)
+    }
+
+    /// Whether it comes from [`Self::outlived`].
+    pub(super) fn is_outlived(&self) -> bool {
+        self.start_ms & IS_OUTLIVED != 0
+    }
+
+    /// Whether this is an [outlived](Self::outlived) period, and not the one in which `parameters` count.
+    fn is_still_outlived(&self, parameters: &Parameters, now: Now) -> bool {
+        let current_ms = || parameters.window().map(|it| it.count_at(None, now).start_ms);
+        self.is_outlived() && current_ms() != Some(self.start_ms ^ IS_OUTLIVED)
     }
 
     /// The empty counter of the window `when`, unless that has ended or is very short.
@@ -316,7 +356,9 @@ impl RememberedUsage {
             return (!parameters.is_other_counter(name, now)).then(|| load(saved));
         }
         let counter = match &parameters.algorithm {
-            _ if self.outlasts(parameters) => return None,
+            _ if self.outlasts(parameters) || self.is_still_outlived(parameters, now) => {
+                return None;
+            }
             _ if units == 0 => return Some(Spent::Nothing),
             // A level that refills faster only because it is larger forgets nothing.
             Algorithm::Level(level) => {
@@ -359,25 +401,6 @@ impl RememberedUsage {
         SavedUsage::Window { start_ms: self.start_ms, length_ms: self.span_ms, left_ns, units }
     }
 
-    /// Describes the `usage` of a bucket itself for a peer, unless all its usage is short or has a name.
-    /// It has no interim units, so the bucket's lifetime in milliseconds takes their place.
-    pub(crate) fn save_present(
-        usage: Option<Self>,
-        parameters: &Parameters,
-        now_ns: u64,
-    ) -> Option<SavedUsage> {
-        let lifetime_ns = parameters.lifetime_ns();
-        let is_needed = !parameters.is_fixed() && (usage.is_some() || lifetime_ns > TOLERANCE_NS);
-        let usage = usage.unwrap_or(Self::lasting(0, now_ns));
-        is_needed.then(|| Self { interim: lifetime_ns / MS, ..usage }.save(now_ns))
-    }
-
-    /// Splits a loaded [present](Self::save_present) into its usage, if any, and the lifetime.
-    pub(crate) fn split_present(self) -> (Option<Self>, u64) {
-        let usage = (self.span_ms > 0).then_some(Self { interim: 0, ..self });
-        (usage, self.interim.saturating_mul(MS))
-    }
-
     /// The inverse of [`Self::save`], unless the usage has ended.
     pub(crate) fn load((saved, age_ns): (&SavedUsage, u64), now_ns: u64) -> Option<Self> {
         let SavedUsage::Window { start_ms, length_ms, left_ns, units: [refilling, fixed, interim] } =
@@ -387,6 +410,36 @@ impl RememberedUsage {
         };
         let ends_ns = now_ns.saturating_add(left_ns.checked_sub(age_ns)?);
         Some(Self { refilling, fixed, interim, span_ms: length_ms, ends_ns, start_ms })
+    }
+}
+
+/// What a bucket itself counts, for a peer whose quota may differ. The default says nothing.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct PresentUsage {
+    /// `None` means that it has none that lasts.
+    pub(crate) usage: Option<RememberedUsage>,
+    /// How long any usage can count in the bucket.
+    pub(crate) lifetime_ns: u64,
+}
+
+impl PresentUsage {
+    /// Describes a bucket with `parameters`, unless all its usage is short or has a name.
+    pub(crate) fn of(usage: Option<RememberedUsage>, parameters: &Parameters) -> Option<Self> {
+        let lifetime_ns = parameters.lifetime_ns();
+        let is_needed = !parameters.is_fixed() && (usage.is_some() || lifetime_ns > TOLERANCE_NS);
+        is_needed.then_some(Self { usage, lifetime_ns })
+    }
+
+    /// It travels as a remembered usage, with the lifetime in milliseconds in place of the interim units.
+    pub(crate) fn save(self, now_ns: u64) -> SavedUsage {
+        let usage = self.usage.unwrap_or(RememberedUsage::lasting(0, now_ns));
+        RememberedUsage { interim: self.lifetime_ns / MS, ..usage }.save(now_ns)
+    }
+
+    /// The inverse of [`Self::save`], after [`RememberedUsage::load`].
+    pub(crate) fn from_loaded(loaded: RememberedUsage) -> Self {
+        let usage = (loaded.span_ms > 0).then_some(RememberedUsage { interim: 0, ..loaded });
+        Self { usage, lifetime_ns: loaded.interim.saturating_mul(MS) }
     }
 }
 

@@ -8,12 +8,11 @@ use super::sampling::save_debts;
 use crate::bucket::ReplicatedBucket;
 use crate::history::sum_rows;
 use crate::model::{
-    BucketId, ChunkScope, MergeChunk, SavedBucket, SavedUsage, TailRow, VersionVector, part_of,
-    segment_start,
+    BucketId, ChunkScope, MergeChunk, SavedBucket, TailRow, VersionVector, part_of, segment_start,
 };
 use crate::plan::Rule;
 use crate::reactions::{COVERAGE_HASH, save_coverage};
-use crate::remembered::RememberedUsage;
+use crate::remembered::PresentUsage;
 use crate::store::LockedShard;
 
 /// Turns the identity of a limit into that under which a chunk describes the usage of a bucket itself.
@@ -54,7 +53,7 @@ impl Replica<'_> {
         let scope = if is_enough { scope } else { ChunkScope::All };
         let parts = parts.start..parts.start;
         let mut chunk = MergeChunk::new(parts, vector, scope);
-        chunk.differing_rules = self.reactions.lockouts.differing_rules.lock().clone();
+        chunk.differing_rules = self.sync.differing_rules.lock().clone();
         let mut search_work = 0;
         while chunk.parts.end < end && chunk.entries() < max && search_work < max {
             let room = max - chunk.entries();
@@ -137,13 +136,10 @@ impl Replica<'_> {
     ) {
         // A difference in remembered usage lasts, however soon the bucket itself refills.
         let remembers = shard.remembers(id);
-        // Such buckets are nearly all of a sampled flood, and most stand for keys that never return.
-        if !remembers && shard.is_single_sample(id) && rows.iter().all(|row| row.units >= 0) {
+        if !remembers && is_negligible(shard, id, rows) {
             return;
         }
-        let is_needed = remembers
-            || chunk.scope == ChunkScope::All
-            || rows.iter().any(|row| needs_row(chunk.scope, theirs, row));
+        let is_needed = remembers || needs_bucket(chunk.scope, theirs, rows);
         if !is_needed && shard.is_soon_full(id) {
             return;
         }
@@ -151,17 +147,10 @@ impl Replica<'_> {
             self.read_remembered(shard, id, chunk);
         }
         let read = shard.read_replicated(id, |bucket| {
-            if !is_needed && !has_lasting_usage(bucket) {
-                return;
+            if is_needed || has_lasting_usage(bucket) {
+                bucket.read_published(&mut chunk.states);
+                add_rows(bucket, rows, remembers, chunk);
             }
-            bucket.read_published(&mut chunk.states);
-            // The receiver also needs the rows that it has seen, to tell what its own add to them.
-            let is_sent = |row: &&TailRow| row.is_reset() || counts(bucket, row);
-            chunk.rows.extend(rows.iter().filter(is_sent));
-            let lifetime_ns = bucket.parameters.lifetime_ns();
-            let is_kept =
-                |row: &&TailRow| remembers || is_kept_by_reset(rows, lifetime_ns, row.at_ns);
-            chunk.remembered_rows.extend(rows.iter().filter(|row| !is_sent(row) && is_kept(row)));
         });
         // A full bucket of the per-request limit has no parameters, but its reset must travel.
         let has_parameters = read.is_some();
@@ -178,7 +167,7 @@ impl Replica<'_> {
         chunk.remembered.extend(shard.published_remembered(id).save(rule.id, id.hash, now_ns));
         if chunk.differing_rules.contains(&id.rule_number) {
             let usage = shard.present_usage(id);
-            chunk.presents.extend(usage.map(|usage| present(rule.id, id.hash, usage)));
+            chunk.presents.extend(usage.map(|usage| present(rule.id, id.hash, usage, now_ns)));
         }
     }
 
@@ -186,8 +175,8 @@ impl Replica<'_> {
     fn read_lifetimes(&self, now_ns: u64, chunk: &mut MergeChunk) {
         for rule in chunk.differing_rules.iter().filter_map(|number| self.plan.rule(*number)) {
             let shortest = rule.all_parameters().min_by_key(|it| it.lifetime_ns());
-            let usage = shortest.and_then(|it| RememberedUsage::save_present(None, it, now_ns));
-            chunk.presents.extend(usage.map(|usage| present(rule.id, ANY_BUCKET, usage)));
+            let usage = shortest.and_then(|it| PresentUsage::of(None, it));
+            chunk.presents.extend(usage.map(|usage| present(rule.id, ANY_BUCKET, usage, now_ns)));
         }
     }
 
@@ -220,8 +209,36 @@ impl Replica<'_> {
     }
 }
 
-fn present(rule: u64, hash: u64, usage: SavedUsage) -> SavedBucket {
-    SavedBucket { rule: rule ^ PRESENT, hash, terms: None, usage }
+fn present(rule: u64, hash: u64, usage: PresentUsage, now_ns: u64) -> SavedBucket {
+    SavedBucket { rule: rule ^ PRESENT, hash, terms: None, usage: usage.save(now_ns) }
+}
+
+/// Appends the `rows` of `bucket` that can still count, in it or in what some member remembers.
+fn add_rows(
+    bucket: &ReplicatedBucket<'_>,
+    rows: &[TailRow],
+    remembers: bool,
+    chunk: &mut MergeChunk,
+) {
+    // The receiver also needs the rows that it has seen, to tell what its own add to them.
+    for row in rows {
+        if row.is_reset() || counts(bucket, row) {
+            chunk.rows.push(*row);
+        } else if remembers || is_kept_by_reset(rows, bucket.parameters.lifetime_ns(), row.at_ns) {
+            chunk.remembered_rows.push(*row);
+        }
+    }
+}
+
+/// Whether the bucket `id` has only one sample. Such buckets are nearly all of a sampled flood, and most stand
+/// for keys that never return.
+fn is_negligible(shard: &mut LockedShard<'_>, id: BucketId, rows: &[TailRow]) -> bool {
+    shard.is_single_sample(id) && rows.iter().all(|row| row.units >= 0)
+}
+
+/// Whether a chunk of `scope` must list a bucket with these `rows`, for a receiver with the vector `theirs`.
+fn needs_bucket(scope: ChunkScope, theirs: &VersionVector, rows: &[TailRow]) -> bool {
+    scope == ChunkScope::All || rows.iter().any(|row| needs_row(scope, theirs, row))
 }
 
 /// Whether a chunk of `scope` must list the bucket of `row`, for a receiver with the vector `theirs`.
@@ -231,8 +248,15 @@ fn needs_row(scope: ChunkScope, theirs: &VersionVector, row: &TailRow) -> bool {
 
 /// Whether the usage in `row` can still count on some node.
 pub(super) fn counts(bucket: &ReplicatedBucket<'_>, row: &TailRow) -> bool {
-    bucket.now.ns.saturating_sub(row.at_ns) < bucket.parameters.lifetime_ns()
-        && bucket.still_counts(row.when)
+    let (parameters, age_ns) = (bucket.parameters, bucket.now.ns.saturating_sub(row.at_ns));
+    // A wrong clock can name a period that seems long gone. Its units have counted in the running one.
+    let is_in_calendar = || {
+        let calendar = parameters.window().filter(|_| parameters.has_calendar());
+        row.units > 0
+            && calendar.is_some_and(|it| age_ns < it.rate().period_ns)
+            && !parameters.is_other_counter(row.when, bucket.now)
+    };
+    age_ns < parameters.lifetime_ns() && (bucket.still_counts(row.when) || is_in_calendar())
 }
 
 /// Whether a difference from this bucket would last. A window may count more than its level shows.

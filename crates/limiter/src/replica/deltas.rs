@@ -16,6 +16,7 @@
 
 use std::sync::atomic::Ordering;
 
+use super::debt::DebtBound;
 use super::handle::Replica;
 use super::named::receive_with_plan;
 use crate::bucket::{Flush, ReplicatedBucket};
@@ -145,16 +146,22 @@ impl Replica<'_> {
         sender: Sender,
         publish: &mut Vec<BucketId>,
     ) {
+        let has_larger_peer = self.sync.larger.has_any_peer();
         let each = |shard: &mut LockedShard<'_>, delta: &Delta| {
             // A bucket with plenty still covers its own usage, so it never has to publish first.
             let is_plain = self.has_short_path && !shard.counts_beside(delta.bucket);
             if is_plain && sender.adds_usage && shard.receive_bare(delta).is_some() {
                 return;
             }
+            let bound =
+                if has_larger_peer { DebtBound::of(shard, delta.bucket, false) } else { None };
             if self.plan.has_named_plans() {
                 receive_with_plan(shard, delta, |shard, it| self.apply(shard, it, sender, publish));
             } else {
                 self.apply(shard, delta, sender, publish);
+            }
+            if let Some(bound) = bound {
+                bound.apply(shard);
             }
         };
         if sender.adds_usage {

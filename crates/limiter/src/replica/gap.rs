@@ -1,7 +1,7 @@
 //! Keeps a node that has dropped usage from claiming to be complete. See [`Gap`].
 
 use super::handle::Replica;
-use crate::model::{BucketId, BucketOwner, Freshness, Gap, RuleTag, VersionVector};
+use crate::model::{BucketId, Freshness, Gap, OpenGap, VersionVector};
 use crate::store::Filling;
 
 impl Replica<'_> {
@@ -22,8 +22,18 @@ impl Replica<'_> {
 
     /// Records that this node has taken a snapshot of a state with `vector`.
     pub fn inherit_gap(&self, now_ns: u64, vector: &VersionVector) {
-        for (gap, version) in vector.gaps(self.plan.store.now(now_ns).unix_ns) {
-            self.history.with(|history| history.add_gap(gap, now_ns, version.gap_end_ns()));
+        for OpenGap { gap, end_ns, .. } in vector.gaps(self.plan.store.now(now_ns).unix_ns) {
+            self.history.with(|history| history.add_gap(gap, now_ns, end_ns));
+        }
+    }
+
+    /// Records that a member serves checks without the limits that it `lacks`. That gets the rule's number and name.
+    pub fn note_lacking_member(&self, now_ns: u64, lacks: impl Fn(u16, &str) -> bool) {
+        let unix_ns = self.plan.store.now(now_ns).unix_ns;
+        for rule in self.plan.rules() {
+            if lacks(rule.rule_number, rule.name()) && rule.has_calendar() && !rule.is_per_node() {
+                rule.coverage().note_loss(unix_ns);
+            }
         }
     }
 
@@ -37,13 +47,13 @@ impl Replica<'_> {
     /// began at `since_ns`. Of each gap that has not grown since, only what the peer lacks too remains.
     pub fn close_gaps(&self, now_ns: u64, since_ns: u64, theirs: &VersionVector) {
         let unix_ns = self.plan.store.now(now_ns).unix_ns;
-        for (own, version) in self.own_gaps(now_ns).gaps(unix_ns) {
-            if version.active_ns > since_ns || theirs.gaps(unix_ns).any(|it| it.0.covers(own)) {
+        for own in self.own_gaps(now_ns).gaps(unix_ns) {
+            if own.grown_ns > since_ns || theirs.gaps(unix_ns).any(|it| it.gap.covers(own.gap)) {
                 continue;
             }
-            self.disown(own.to_origin());
-            for (rest, version) in theirs.gaps(unix_ns).filter(|it| own.covers(it.0)) {
-                self.history.with(|history| history.add_gap(rest, now_ns, version.gap_end_ns()));
+            self.disown(own.gap.to_origin());
+            for rest in theirs.gaps(unix_ns).filter(|it| own.gap.covers(it.gap)) {
+                self.history.with(|history| history.add_gap(rest.gap, now_ns, rest.end_ns));
             }
         }
     }
@@ -71,21 +81,15 @@ impl Replica<'_> {
 
     /// The present gaps of a state with `vector`.
     pub(super) fn gaps_in(&self, now_ns: u64, vector: &VersionVector) -> Vec<Gap> {
-        vector.gaps(self.plan.store.now(now_ns).unix_ns).map(|(gap, _)| gap).collect()
+        vector.gaps(self.plan.store.now(now_ns).unix_ns).map(|it| it.gap).collect()
     }
 
     /// Whether the bucket `id` lies in one of `gaps`.
     pub(super) fn is_in_gap(&self, gaps: &[Gap], id: BucketId) -> bool {
-        gaps.iter().any(|gap| {
-            gap.covers(match self.plan.rule(id.rule_number) {
-                None => Gap::Anywhere,
-                // No limit evicts a listed key.
-                Some(rule) if rule.owner_of(id.hash) == BucketOwner::Listed => {
-                    Gap::Lost(RuleTag::from_id(rule.id))
-                }
-                Some(rule) => Gap::Evicted(RuleTag::from_id(rule.id)),
-            })
-        })
+        match self.plan.rule(id.rule_number) {
+            Some(rule) => rule.is_in_gap(gaps, id.hash),
+            None => gaps.contains(&Gap::Anywhere),
+        }
     }
 
     fn own_gaps(&self, now_ns: u64) -> VersionVector {

@@ -10,7 +10,7 @@ use super::resets::is_kept_by_reset;
 use crate::history::{History, RecentBatch};
 use crate::model::{
     BatchPlace, BucketId, Delta, ORIGINS_MAX, OriginVersion, PARTS, PackedUsage, PartSet,
-    RuleNumber, TailRow, VersionVector, part_of, reset_lifetime_ns,
+    ResetOrigin, RuleNumber, TailRow, VersionVector, part_of,
 };
 use crate::state::PinnedPlan;
 
@@ -178,8 +178,10 @@ fn expire(plan: &PinnedPlan<'_>, history: &mut History, now_ns: u64, part: u16) 
     let fallback_ns = |id: BucketId| plan.rule(id.rule_number).map_or(0, |_| HORIZON_NS_MIN / 24);
     let resets = history.resets_in(part);
     history.expire(part, |id, origin, at_ns| {
-        let lasts_ns = reset_lifetime_ns(origin).or_else(|| lifetime_ns(id));
-        let lasts_ns = lasts_ns.unwrap_or_else(|| fallback_ns(id));
+        let lasts_ns = match ResetOrigin::from_origin(origin) {
+            Some(reset) => reset.lifetime_ns(),
+            None => lifetime_ns(id).unwrap_or_else(|| fallback_ns(id)),
+        };
         now_ns.saturating_sub(at_ns) < lasts_ns
             || is_kept_by_reset(of_bucket(&resets, id, |row| row.bucket), lasts_ns, at_ns)
     });

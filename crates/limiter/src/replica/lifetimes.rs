@@ -6,7 +6,6 @@
 
 use super::handle::Replica;
 use crate::model::{BucketId, Delta};
-use crate::remembered::RememberedUsage;
 use crate::store::LockedShard;
 
 const SECOND_NS: u64 = 1_000_000_000;
@@ -25,7 +24,7 @@ pub struct BucketLifetime {
 impl Replica<'_> {
     /// Returns the lifetimes of the buckets in which `deltas` have counted, if a peer may have another quota.
     pub fn lifetimes(&self, now_ns: u64, deltas: &[Delta]) -> Vec<BucketLifetime> {
-        let differing = self.reactions.lockouts.differing_rules.lock().clone();
+        let differing = self.sync.differing_rules.lock().clone();
         let counted = deltas.iter().filter(|it| it.spent > 0).map(|it| it.bucket);
         let mut ids: Vec<_> = counted.filter(|id| differing.contains(&id.rule_number)).collect();
         // A log has a delta for each time.
@@ -60,6 +59,5 @@ fn outlasts(shard: &mut LockedShard<'_>, id: BucketId, lifetime_ns: u64) -> bool
     if shard.parameters_of(id).is_none_or(|it| it.lifetime_ns() <= lifetime_ns) {
         return false;
     }
-    let Some(saved) = shard.present_usage(id) else { return false };
-    RememberedUsage::load((&saved, 0), shard.now.ns).is_some_and(|it| it.exceeds(lifetime_ns))
+    shard.present_usage(id).and_then(|it| it.usage).is_some_and(|it| it.exceeds(lifetime_ns))
 }

@@ -34,16 +34,17 @@ use super::chunks::{ANY_BUCKET, PRESENT, has_bucket, of_bucket, sort_buckets};
 use super::handle::Replica;
 use super::history::push_row;
 use super::merge_bucket::PartMerge;
-use super::sampling::load_debt;
-use super::sides::{TheirQuotas, beyond_copy};
+use super::sides::beyond_copy;
+use super::their_bucket::TheirQuotas;
 use crate::bucket::ReplicatedBucket;
 use crate::history::sum_rows;
 use crate::model::{
     BucketId, ChunkScope, Delta, MergeBase, MergeChunk, RuleNumber, TailRow, VersionVector, When,
     part_of, segment_start,
 };
-use crate::reactions::load_coverage;
-use crate::remembered::RememberedUsage;
+use crate::reactions::load_limit_record;
+use crate::remembered::{PresentUsage, RememberedUsage};
+use crate::store::LockedShard;
 
 /// A return that exceeds the usage by less than the refill of this time needs no causes.
 const OVERTAKE_NS: u64 = 500_000_000;
@@ -69,8 +70,8 @@ impl Replica<'_> {
         mut choose: impl FnMut(MergeBase) -> Option<MergeBase>,
     ) {
         self.prepare_chunk(now_ns, &mut chunk);
-        chunk.remembered.retain(|saved| !load_debt(&self.plan, &self.sync.sampler, saved));
-        chunk.remembered.retain(|saved| !load_coverage(&self.plan, saved, None));
+        let sampler = Some(&self.sync.sampler);
+        chunk.remembered.retain(|saved| !load_limit_record(&self.plan, sampler, saved, None));
         let their_remembered = self.remembered_in(now_ns, &chunk);
         let since_ns = self.horizon_ns(now_ns);
         let mut rest = chunk.parts.clone();
@@ -129,7 +130,7 @@ impl Replica<'_> {
             let id = BucketId { rule_number: rule.limit_number(), hash: saved.hash };
             let quotas = all.entry(id).or_default();
             if present.is_some() {
-                (quotas.present, quotas.lifetime_ns) = usage.split_present();
+                quotas.present = PresentUsage::from_loaded(usage);
             } else {
                 quotas.remembered.keep(usage.without_transit(self.plan.store.now(now_ns)), now_ns);
             }
@@ -157,13 +158,19 @@ impl Replica<'_> {
     ) -> Vec<TailRow> {
         let ids = self.buckets_to_merge(run, is_shared);
         let own_rows = self.own_rows_of(run, &ids);
-        let mut gained = Vec::new();
-        self.visit(
-            run.now_ns,
-            &ids,
-            |id| *id,
-            |shard, id| gained.extend(self.merge_bucket(shard, run, *id, &own_rows)),
-        );
+        let (mut gained, mut remembering) = (Vec::new(), Vec::new());
+        let merge = |shard: &mut LockedShard<'_>, id: &BucketId| {
+            let has_remembered = shard.remembers(*id);
+            gained.extend(self.merge_bucket(shard, run, *id, &own_rows));
+            if !has_remembered && shard.remembers(*id) {
+                remembering.push(part_of(id.hash));
+            }
+        };
+        self.visit(run.now_ns, &ids, |id| *id, merge);
+        // The journal has left out the rows of a brief quota. Without them, a start would count them again.
+        for part in remembering {
+            self.history.with_rows(|history| history.mark_part_unsaved(part));
+        }
         // A comparison may also have brought usage that no late row explains.
         if run.chunk.scope == ChunkScope::AntiEntropy {
             let is_forked = |row: &TailRow| self.sound_base(run, row.bucket) == MergeBase::Fork;

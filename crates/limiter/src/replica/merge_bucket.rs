@@ -8,10 +8,12 @@ use std::ops::Range;
 use compact::SortedMap;
 
 use super::chunks::of_bucket;
+use super::debt::{DebtBound, remember_for_larger_plan};
 use super::handle::Replica;
 use super::named::{begin_merge, latest_plan};
 use super::resets::late_resets;
-use super::sides::{BucketSides, TheirQuotas, late_rows};
+use super::sides::{BucketSides, late_rows};
+use super::their_bucket::TheirQuotas;
 use crate::bucket::{MergeSide, PublishedUsage, ReplicatedBucket, Sides, Spent};
 use crate::model::{
     BucketId, ChunkScope, Gap, MergeBase, MergeChunk, SaveScope, TailRow, VersionVector,
@@ -82,11 +84,17 @@ impl Replica<'_> {
         {
             rule.coverage().note_loss(shard.now.unix_ns);
         }
+        let remembers = !sides.remembered.own.is_empty() || !sides.remembered.theirs.is_empty();
+        let bound = if accepted.is_some() { DebtBound::of(shard, id, remembers) } else { None };
         store_merged(shard, run, id, &sides, accepted);
-        let is_uncut = sides.is_uncut(base);
+        let base = sides.bucket_base(base);
         let latest = plans.and_then(|plans| latest_plan(plans, run, &sides));
-        shard.merge_remembered(id, sides.remembered, &sides.late, (base, is_uncut));
+        shard.merge_remembered(id, sides.remembered, &sides.late, base);
+        if let Some(bound) = bound {
+            bound.apply(shard);
+        }
         latest.into_iter().for_each(|id| shard.set_plan(id));
+        remember_for_larger_plan(shard, id);
         let batches = sides.late.theirs.into_iter().filter(|row| !row.is_reset());
         batches.chain(sides.gained_resets).collect()
     }

@@ -4,6 +4,7 @@
 //! and [`merge`] brings two nodes to the same usage after any fault or start.
 
 mod chunks;
+mod debt;
 mod deltas;
 mod gap;
 mod handle;
@@ -20,10 +21,11 @@ mod retired;
 mod sampling;
 mod sides;
 mod stranded;
+mod their_bucket;
 
 pub use handle::Replica;
 pub(crate) use history::push_row;
 pub use lifetimes::BucketLifetime;
 pub(crate) use regroup::Regrouping;
 pub use sampling::SampledLimits;
-pub(crate) use sampling::{load_debt, save_debts};
+pub(crate) use sampling::save_debts;

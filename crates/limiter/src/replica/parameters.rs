@@ -131,7 +131,7 @@ impl Replica<'_> {
         let mut rollouts = self.reactions.rollouts.lock();
         rollouts.values_mut().for_each(|until_ns| *until_ns = arrived_ns.min(*until_ns));
         rollouts.extend(differing.iter().map(|rule_number| (*rule_number, u64::MAX)));
-        *self.reactions.lockouts.differing_rules.lock() = differing;
+        *self.sync.differing_rules.lock() = differing;
     }
 
     /// Forgets expired larger parameters, of peers or of earlier limits, and clamps the debt that

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use compact::{SortedMap, SortedSet};
 use hashbrown::HashMap;
 
+use super::debt::{DebtBound, remember_for_larger_plan};
 use super::handle::Replica;
 use crate::bucket::{GroupView, HotState, ReplicatedBucket, saturated};
 use crate::model::{BucketId, Loss, View, When};
@@ -84,7 +85,7 @@ impl LostUsage {
         let view = &group.view;
         let mut lacking = std::mem::take(&mut self.fold[index]);
         if !self.old.is_whole() {
-            relieve(shard, &self.unknown[index], &self.old.view, view);
+            relieve(shard, &self.unknown[index], &self.old.view, group);
         } else if shard.peers().group.is_whole() {
             // A shard that has the smaller quota already has set its newest usage apart by itself.
             collect_unpublished(shard, &mut lacking);
@@ -143,9 +144,9 @@ fn relieve(
     shard: &mut LockedShard<'_>,
     unknown_usage: &[(BucketId, i64)],
     old: &View,
-    view: &View,
+    group: &GroupView,
 ) {
-    let reach = view.reach() as i128;
+    let reach = group.reach as i128;
     let old_reach = old.reach() as i128;
     let mut unknown = HashMap::<BucketId, i128>::new();
     for (id, units) in unknown_usage {
@@ -155,10 +156,12 @@ fn relieve(
         shard.with_replicated(id, |bucket| {
             let unknown = unknown.get(&id).unwrap_or(&0) * bucket.parameters.ticks(1)
                 + bucket.unpublished_ticks();
+            // The overdrafts can give this group all of a low level, and nobody else then pays.
+            let most = saturated(bucket.left_to_missing(group));
             let Some(unreplicated) = &mut bucket.usage.unreplicated else { return };
             let known = (unreplicated.deduction().ticks - unknown).max(0);
             let relief = saturated(known * (old_reach - reach) / old_reach);
-            unreplicated.set_relief(unreplicated.relief().saturating_add(relief));
+            unreplicated.set_relief(unreplicated.relief().saturating_add(relief).min(most));
         });
     }
 }
@@ -222,6 +225,8 @@ fn merge_if_whole(shard: &mut LockedShard<'_>) {
         .collect();
     let filling = std::mem::replace(&mut shard.filling, Filling::Whole);
     for (id, unreplicated) in taken {
+        let remembers = shard.counts_beside(id);
+        let bound = DebtBound::of(shard, id, remembers);
         shard.with_room(id, unreplicated.ticks, |bucket| {
             match (bucket.parameters.counter(), unreplicated.count()) {
                 (Some(counter), Some(count)) => {
@@ -235,6 +240,10 @@ fn merge_if_whole(shard: &mut LockedShard<'_>) {
                 }
             }
         });
+        if let Some(bound) = bound {
+            bound.apply(shard);
+        }
+        remember_for_larger_plan(shard, id);
     }
     shard.filling = filling;
 }

@@ -20,7 +20,7 @@ use compact::SortedMap;
 use super::handle::Replica;
 use super::history::push_row;
 use crate::bucket::{Parameters, ReplicatedBucket, Sides, saturated};
-use crate::model::{BucketId, SnapshotEntry, TailRow, When, reset_origin};
+use crate::model::{BucketId, ResetOrigin, SnapshotEntry, TailRow, When};
 use crate::remembered::Remembered;
 
 /// A row travels with its age, so the times of its copies differ by their transit, and at most by this.
@@ -36,14 +36,14 @@ impl Replica<'_> {
             self.history.with_rows(|history| {
                 let mut forgiven = Forgiven::of(history.rows_of(bucket), now_ns);
                 // Peers still remember the quota of an earlier reset, although this node may not.
-                let earlier = forgiven.0.values().map(|row| row.origin);
-                let origin = earlier.fold(reset_origin(lasts_ns), u64::max);
-                let index = history.origins.index(origin).expect("it has a reserved place");
+                let earlier = forgiven.0.values().filter_map(TailRow::reset);
+                let reset = earlier.fold(ResetOrigin::lasting(lasts_ns), ResetOrigin::max);
+                let origin = reset.to_origin();
                 for (when, units) in returns {
                     let position = forgiven.position(when).saturating_add(units.unsigned_abs());
                     let row = TailRow { origin, position, bucket, units, when, at_ns: now_ns };
                     forgiven.add(row);
-                    push_row(&self.plan, history, now_ns, (index, &row));
+                    push_row(&self.plan, history, now_ns, (reset.index(), &row));
                 }
             });
         }

@@ -3,11 +3,8 @@
 
 use super::handle::Replica;
 use crate::bucket::{CommonWeight, Parameters, SampledAs, SampledGroup, Sampler};
-use crate::model::{Delta, SavedBucket, SavedUsage};
+use crate::model::{Delta, LimitRecord, SavedBucket};
 use crate::plan::{ActivePlan, Rule};
-
-/// Turns the identity of a limit into that of the record with its tolerated debt.
-const TOLERATED: u64 = u64::from_le_bytes(*b"tolerate");
 
 /// What sampling has come to in all limits together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,22 +79,6 @@ pub(crate) fn save_debts(plan: &ActivePlan, sampler: &Sampler, out: &mut Vec<Sav
     for rule in plan.rules_and_plans().filter(|_| sampler.is_active()) {
         let Some(parameters) = rule.parameters() else { continue };
         let debt = sampler.of(parameters).kept_debt(parameters);
-        // A merge carries only windows, so this has the form of an ended one.
-        let usage =
-            SavedUsage::Window { start_ms: 0, length_ms: 1, left_ns: 0, units: [debt, 0, 0] };
-        let record = SavedBucket { rule: rule.id() ^ TOLERATED, hash: 0, terms: None, usage };
-        out.extend((debt > 0).then_some(record));
+        out.extend((debt > 0).then(|| LimitRecord::ToleratedDebt(debt).to_saved(rule.id())));
     }
-}
-
-/// Adopts the debt in `saved`, and returns whether that is a record of [`save_debts`].
-pub(crate) fn load_debt(plan: &ActivePlan, sampler: &Sampler, saved: &SavedBucket) -> bool {
-    let (0, SavedUsage::Window { units: [debt, ..], .. }) = (saved.hash, &saved.usage) else {
-        return false;
-    };
-    let Some(rule) = plan.rule_by_id(saved.rule ^ TOLERATED) else { return false };
-    // The debt of a plan that is gone is not that of its limit.
-    let own = rule.parameters().filter(|_| rule.id() == saved.rule ^ TOLERATED);
-    own.inspect(|parameters| sampler.adopt_debt(parameters, *debt));
-    true
 }

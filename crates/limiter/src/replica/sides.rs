@@ -2,22 +2,13 @@
 
 use std::borrow::Cow;
 
-use super::chunks::{ANY_BUCKET, counts, of_bucket};
+use super::chunks::counts;
 use super::merge_bucket::PartMerge;
 use super::resets::late_resets;
-use crate::bucket::{Parameters, ReplicatedBucket, Sides, Spent, saturated};
-use crate::model::{BucketId, MergeBase, SnapshotEntry, TailRow, VersionVector, When};
-use crate::remembered::{Remembered, RememberedUsage};
-
-/// What a chunk says of one bucket beside its entries.
-#[derive(Clone, Debug, Default)]
-pub(super) struct TheirQuotas {
-    pub(super) remembered: Remembered,
-    /// The usage of the bucket itself, if the peer knows that the quotas may differ.
-    pub(super) present: Option<RememberedUsage>,
-    /// How long any usage can count in that bucket, or 0 if the chunk does not say.
-    pub(super) lifetime_ns: u64,
-}
+use super::their_bucket::TheirBucket;
+use crate::bucket::{ReplicatedBucket, Sides, Spent};
+use crate::model::{MergeBase, SnapshotEntry, TailRow, VersionVector, When};
+use crate::remembered::{BucketBase, Remembered};
 
 /// What both sides have of one bucket before the merge. The peer's side is as it would be under this
 /// node's quota.
@@ -27,12 +18,11 @@ pub(super) struct BucketSides<'a> {
     pub(super) their_entries: Cow<'a, [SnapshotEntry]>,
     /// See [`MergeSide::recalled`].
     pub(super) their_recalled: Spent,
-    /// The peer's bucket has a much longer quota, so its total is no usage of this node's bucket.
+    /// See [`TheirBucket::is_outlasted`].
     pub(super) is_outlasted: bool,
-    /// The peer may have a shorter quota, and nothing to remember the usage that has expired under it. Or it
-    /// lacks the finished period, because it has another calendar.
+    /// See [`TheirBucket::may_have_forgotten`].
     pub(super) may_have_forgotten: bool,
-    /// See [`Self::is_uncut`].
+    /// Whether the bucket has lost no usage to the bound on its debt.
     is_uncut: Sides<bool>,
     /// The published usage that this node's quota cannot hold.
     pub(super) remembered: Sides<Remembered>,
@@ -54,97 +44,65 @@ impl<'a> BucketSides<'a> {
     ) -> Self {
         let ReplicatedBucket { id, parameters, now, .. } = *bucket;
         let differs = run.chunk.differing_rules.contains(&id.rule_number);
-        let [described, of_rule] = [id, BucketId { hash: ANY_BUCKET, ..id }]
-            .map(|id| run.their_remembered.get(&run.plan.limit_bucket(id)));
-        let TheirQuotas { mut remembered, present, lifetime_ns } =
-            described.or(of_rule).cloned().unwrap_or_default();
-        let has_their_memory = !remembered.is_empty();
-        // A level that refills faster only because it is larger forgets nothing.
-        let has_all = has_their_memory || lifetime_ns >= parameters.lifetime_ns() / 2;
-        // Every member keeps every fixed window that is running.
-        let may_have_forgotten = differs && !parameters.is_fixed() && !has_all;
-        let their_recalled = remembered.recall(parameters, differs, now);
-
-        let mut their_entries = Cow::from(of_bucket(&run.chunk.states, id, |entry| entry.bucket));
-        // The peer counts in the ticks of a smaller plan, unless an operator has given both the same quota.
-        let has_plan = run.plan.parameters_of(id).is_some_and(|it| std::ptr::eq(it, parameters));
-        if let Some(theirs) = their_entries.first().filter(|it| has_plan && it.bucket != id)
-            && let Some(from) = run.plan.parameters_of(theirs.bucket)
-        {
-            let convert = |ticks: i64| saturated(parameters.convert_ticks(from, ticks.into()));
-            for entry in their_entries.to_mut() {
-                (entry.missing, entry.unreplicated) =
-                    (convert(entry.missing), convert(entry.unreplicated));
-            }
-        }
-        let is_outlasted = present.is_some_and(|it| it.outlasts(parameters))
-            || their_entries.iter().any(|entry| is_much_longer(entry.when, parameters));
-        remembered.offer(present, parameters, now);
-        for entry in their_entries.iter().filter(|it| parameters.is_other_counter(it.when, now)) {
-            let units = entry.missing.saturating_add(entry.unreplicated);
-            remembered.receive(entry.when, units, None, parameters, now);
-        }
-        if is_outlasted {
-            their_entries.to_mut().clear();
-        }
+        let theirs = TheirBucket::read(run, bucket, differs);
+        let mut own_entries = Vec::new();
+        bucket.read_published(&mut own_entries);
 
         // The rows of another counter begin remembered usage, so its resets must apply too.
         let is_other =
             |row: &TailRow| !row.is_reset() && parameters.is_other_counter(row.when, now);
-        let remembers = has_their_memory
-            || !remembered.is_empty()
-            || !own_remembered.is_empty()
-            || rows.theirs.iter().any(is_other);
+        let remembers =
+            theirs.remembers() || !own_remembered.is_empty() || rows.theirs.iter().any(is_other);
         // The peer has left out its expired rows by the same rule.
+        let applies = |row: &TailRow| remembers || counts(bucket, row);
         let mut own_rows = rows.own.to_vec();
-        own_rows.retain(|row| remembers || counts(bucket, row));
+        own_rows.retain(applies);
         let mut late = Sides {
             own: late_rows(&own_rows, rows.theirs, &run.chunk.vector),
             theirs: late_rows(rows.theirs, &own_rows, run.own_vector),
         };
-        let mut own_entries = Vec::new();
-        bucket.read_published(&mut own_entries);
-        let lacks_finished = lacks_finished(bucket, &their_entries, &their_recalled);
-        // What this node's quota has recalled is in neither form, so that side's usage is unknown.
         let usage = Sides {
             own: (&own_entries[..], &own_remembered),
-            theirs: (&their_entries[..], &remembered),
+            theirs: (&theirs.entries[..], &theirs.remembered),
         };
-        let usage = their_recalled.is_nothing().then_some((parameters, usage));
+        // What this node's quota has recalled is in neither form, so that side's usage is unknown.
+        let usage = theirs.recalled.is_nothing().then_some((parameters, usage));
         let resets = late_resets(now.ns, rows, &late, usage);
         // A reset outlasts the usage that it cancels, and must then cancel no other.
-        let applies = |row: &&TailRow| remembers || counts(bucket, row);
-        late.own.extend(resets.own.iter().filter(applies));
-        late.theirs.extend(resets.theirs.iter().filter(applies));
+        late.own.extend(resets.own.iter().copied().filter(applies));
+        late.theirs.extend(resets.theirs.iter().copied().filter(applies));
 
         let late_in_bucket = remembers.then(|| Sides {
-            own: rows_in_bucket(bucket, &late.own, &their_entries),
+            own: rows_in_bucket(bucket, &late.own, &theirs.entries),
             theirs: rows_in_bucket(bucket, &late.theirs, &own_entries),
         });
         let has_room = |entries: &[SnapshotEntry]| !differs && is_never_cut(bucket, entries);
-        let is_uncut =
-            Sides { own: has_room(&own_entries), theirs: has_all || has_room(&their_entries) };
+        let is_uncut = Sides {
+            own: has_room(&own_entries),
+            theirs: theirs.keeps_all || has_room(&theirs.entries),
+        };
         Self {
             own_entries,
-            their_entries,
-            their_recalled,
-            is_outlasted,
-            may_have_forgotten: may_have_forgotten || lacks_finished,
+            may_have_forgotten: theirs.may_have_forgotten(bucket, differs),
+            their_entries: theirs.entries,
+            their_recalled: theirs.recalled,
+            is_outlasted: theirs.is_outlasted,
             is_uncut,
-            remembered: Sides { own: own_remembered, theirs: remembered },
+            remembered: Sides { own: own_remembered, theirs: theirs.remembered },
             late,
             gained_resets: resets.theirs,
             late_in_bucket,
         }
     }
 
-    /// Whether there is one `base`, and its bucket has lost no usage to the bound on its debt.
-    pub(super) fn is_uncut(&self, base: MergeBase) -> bool {
-        match base {
+    /// Describes the base `side` for the merge of remembered usage.
+    pub(super) fn bucket_base(&self, side: MergeBase) -> BucketBase {
+        let is_uncut = match side {
             MergeBase::Own => self.is_uncut.own,
             MergeBase::Theirs => self.is_uncut.theirs,
             MergeBase::Either | MergeBase::Fork => false,
-        }
+        };
+        BucketBase { side, is_uncut }
     }
 
     /// The late rows, without those that count only for remembered usage.
@@ -175,21 +133,6 @@ impl<'a> BucketSides<'a> {
     }
 }
 
-/// Whether `bucket` has a finished period, and the peer has none of that in its `entries` or `recalled` usage.
-fn lacks_finished(
-    bucket: &ReplicatedBucket<'_>,
-    entries: &[SnapshotEntry],
-    recalled: &Spent,
-) -> bool {
-    let ReplicatedBucket { parameters, now, .. } = *bucket;
-    let is_finished = |entry: &SnapshotEntry| {
-        entry.when.has_ended(now.unix_ns) && !parameters.is_other_counter(entry.when, now)
-    };
-    bucket.usage.spent.finished(parameters, now) > 0
-        && recalled.finished(parameters, now) == 0
-        && !entries.iter().any(is_finished)
-}
-
 /// The ticks in all `entries`.
 fn total_of(entries: &[SnapshotEntry]) -> i64 {
     let each = entries.iter().map(|entry| entry.missing.saturating_add(entry.unreplicated));
@@ -201,12 +144,6 @@ fn total_of(entries: &[SnapshotEntry]) -> i64 {
 fn is_never_cut(bucket: &ReplicatedBucket<'_>, entries: &[SnapshotEntry]) -> bool {
     let (parameters, total) = (bucket.parameters, i128::from(total_of(entries)));
     total <= parameters.ticks(parameters.debit_max()) || total > bucket.missing_max().into()
-}
-
-/// Whether `when` is a sliding window that is much longer than that of `parameters`.
-fn is_much_longer(when: When, parameters: &Parameters) -> bool {
-    let When::Window { length_ms, .. } = when else { return false };
-    parameters.window().is_some_and(|window| window.is_much_shorter(length_ms))
 }
 
 /// Returns what the batches in the `rows` of one bucket add to a state with the rows `copies` and `vector`.

@@ -87,6 +87,11 @@ impl WantedUnits {
         Self { ttl: Some(ttl), granted: ArrayVec::new(), minimums: ArrayVec::new(), unsettled }
     }
 
+    /// A reservation of exactly `costs`.
+    pub(super) fn of(costs: &Costs<'_>, ttl: Option<Duration>) -> Self {
+        Self { ttl, granted: by_id(costs), minimums: ArrayVec::new(), unsettled: Vec::new() }
+    }
+
     fn cut(&mut self, unit: u64, most: u64) {
         let granted = self.granted.iter_mut().filter(|(of, _)| *of == unit);
         granted.for_each(|(_, units)| *units = most.min(*units));
@@ -139,13 +144,11 @@ impl Limiter {
         let parts = requests.iter().map(|it| rules.add(stages, it, u64::max));
         let parts = parts.collect::<Result<SmallVec<[_; 1]>, _>>()?;
 
-        let by_id =
-            |costs: &Costs<'_>| costs.iter().map(|(unit, it)| (unit_id(unit), *it)).collect();
         let granted = requests.first().map(|first| by_id(&first.costs)).unwrap_or_default();
         let minimums = by_id(&options.min_costs);
         let unsettled = unsettled(requests, &parts, &rules);
         let wanted = WantedUnits { ttl: options.ttl, granted, minimums, unsettled };
-        let without_holds = |decision| Ok(answer(stages, decision, Holds::new(), &wanted));
+        let without_holds = |decision| Ok(without_holds(stages, decision, &wanted));
         let callers = Callers::Requests(requests);
         let refuse = |at, reason, retry_after| {
             callers.count_refusal(stages, at, reason);
@@ -271,6 +274,19 @@ pub(super) fn decide<'l: 'p, 'p>(
         return ReserveAnswer::Deferred(ReserveTicket { ticket, wanted: Box::new(wanted) });
     }
     answer(stages, stages.answer(&intent, Verdicts::of(intent.details, verdicts)), holds, &wanted)
+}
+
+fn by_id(costs: &Costs<'_>) -> ArrayVec<(u64, u64), COSTS_MAX> {
+    costs.iter().map(|(unit, amount)| (unit_id(unit), *amount)).collect()
+}
+
+/// Answers with a `decision` that no bucket has made.
+pub(super) fn without_holds<'l>(
+    stages: Stages<'l, '_>,
+    decision: Decision<'l>,
+    wanted: &WantedUnits,
+) -> ReserveAnswer<'l> {
+    answer(stages, decision, Holds::new(), wanted)
 }
 
 fn answer<'l>(

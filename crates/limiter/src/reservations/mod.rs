@@ -21,7 +21,7 @@ mod retired;
 mod settle;
 mod slots;
 
-pub use forwarded::SlotAnswer;
+pub use forwarded::{Reserving, SlotAnswer};
 pub use grant::{ReserveAnswer, ReserveTicket};
 pub use handle::LedgerHandle;
 pub(crate) use retired::handle_reload;

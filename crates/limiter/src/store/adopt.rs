@@ -57,10 +57,8 @@ fn convert(
     if !plan.changes.is_empty() {
         shard.expand_tallies(|_| true);
     }
-    let own_horizon_ns = shard.own.as_ref().map_or(u64::MAX, |own| own.horizon_ns);
-    let horizon_ns = plan.horizon_ns.min(plan.previous_horizon_ns).min(own_horizon_ns);
     let previous = plan.previous_with_removed();
-    if !plan.changes.is_empty() || now.ns - shard.swept_ns > horizon_ns {
+    if !plan.changes.is_empty() || is_behind(shard, now, plan) {
         catch_up(shard, now, |id| match &previous {
             Some(previous) if plan.is_removed(id.rule_number) => previous.parameters_of(id),
             _ => plan.previous_parameters(id),
@@ -86,23 +84,7 @@ fn convert(
     }
     shard.forget_ended(now.ns, plan);
     for id in shard.ids_with_usage() {
-        match plan.changes.get(&id.rule_number) {
-            Some(RuleChange::Removed) => shard.update(id, |shard, record| {
-                record.usage = BucketUsage::default();
-                shard.replace_own(id, record, None);
-            }),
-            Some(RuleChange::From(_)) if shard.own_parameters(id).is_none() => {
-                shard.update(id, |shard, record| {
-                    let both = plan.previous_parameters(id).zip(plan.parameters_of(id));
-                    let (from, to) = both.expect("a changed rule still counts");
-                    let new = shard.change_quota((id, &mut record.usage), [from, to], (plan, now));
-                    if !new.is_empty() || shard.remembered(id).is_some() {
-                        remembering.push((id, new));
-                    }
-                });
-            }
-            Some(RuleChange::From(_)) | None => {}
-        }
+        remembering.extend(convert_bucket(shard, now, id, plan).map(|it| (id, it)));
     }
     if previous.is_some() {
         // The retired buckets need the memory that they have had in the table.
@@ -110,6 +92,38 @@ fn convert(
         shard.has_moved = true;
     }
     remembering
+}
+
+/// Whether the last sweep is so long ago that the ticks of a level could wrap.
+fn is_behind(shard: &Shard, now: Now, plan: &ActivePlan) -> bool {
+    let own_horizon_ns = shard.own.as_ref().map_or(u64::MAX, |own| own.horizon_ns);
+    now.ns - shard.swept_ns > plan.horizon_ns.min(plan.previous_horizon_ns).min(own_horizon_ns)
+}
+
+/// Empties or converts the bucket `id`, if its rule has changed. Returns what it must remember from now on.
+fn convert_bucket(
+    shard: &mut Shard,
+    now: Now,
+    id: BucketId,
+    plan: &ActivePlan,
+) -> Option<Remembered> {
+    if let RuleChange::Removed = plan.changes.get(&id.rule_number)? {
+        shard.update(id, |shard, record| {
+            record.usage = BucketUsage::default();
+            shard.replace_own(id, record, None);
+        });
+        return None;
+    }
+    // An operator's quota stays, whatever becomes of the rule's.
+    if shard.own_parameters(id).is_some() {
+        return None;
+    }
+    let both = plan.previous_parameters(id).zip(plan.parameters_of(id));
+    let (from, to) = both.expect("a changed rule still counts");
+    shard.update(id, |shard, record| {
+        let new = shard.change_quota((id, &mut record.usage), [from, to], (plan, now));
+        (!new.is_empty() || shard.remembered(id).is_some()).then_some(new)
+    })
 }
 
 impl Shard {

@@ -329,12 +329,19 @@ impl LockedShard<'_> {
         let add = |tally: &mut Tally| {
             tally.stamp = found.bucket.stamp();
             tally.unpublished += u32::try_from(own).expect("`find_tally` has tested the sum");
+            u64::from(tally.unpublished)
         };
+        let missing = found.bucket.missing();
         match (found.tally, peers) {
-            (TallyPlace::At(index), Some(peers)) => add(peers.tally_at(index)),
+            (TallyPlace::At(index), Some(peers)) => {
+                let unpublished = add(peers.tally_at(index));
+                if own > 0 {
+                    peers.advise_flush(found.id, found.parameters, unpublished, missing);
+                }
+            }
             (TallyPlace::New, Some(peers)) => {
                 let mut tally = Tally::new(found.id);
-                add(&mut tally);
+                peers.advise_flush(found.id, found.parameters, add(&mut tally), missing);
                 *has_moved |= peers.insert_tally(tally);
                 accounts.iter_mut().for_each(|it| it.record_hot_rows(found.id, 1));
             }

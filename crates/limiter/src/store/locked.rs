@@ -12,7 +12,7 @@ use crate::bucket::{
     BucketEvent, BucketUsage, Footprint, GroupView, Headroom, HotState, LocalBucket, Parameters,
     Rationing, ReplicatedBucket, ShardPeers, Spent, Unreplicated, saturated,
 };
-use crate::model::{BucketId, BucketState};
+use crate::model::{BucketId, BucketState, RuleNumber};
 use crate::plan::ActivePlan;
 
 /// A shard that is locked for one plan at one time.
@@ -349,6 +349,12 @@ impl<'s> LockedShard<'s> {
     #[inline]
     pub(crate) fn group(&self) -> Option<&GroupView> {
         self.shard.group()
+    }
+
+    /// Whether a key's real quota in this rule may be that of a peer.
+    pub(crate) fn has_differing_quota(&self, rule_number: RuleNumber) -> bool {
+        let peers = self.shard.peers.as_ref();
+        peers.is_some_and(|it| it.sync.differing_rules.lock().contains(&rule_number))
     }
 
     /// The number of members, which is 1 on a standalone node.

@@ -29,18 +29,18 @@ mod shard;
 mod sweep;
 mod table;
 mod tallies;
+mod wall_clock;
 mod windows;
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crossbeam_utils::CachePadded;
 use parking_lot::{Mutex, MutexGuard};
 use smallvec::SmallVec;
 
-use crate::algorithm::Now;
-use crate::bucket::{GroupView, ShardPeers, Space, SyncState, saturated};
+use crate::bucket::{GroupView, ShardPeers, Space, SyncState};
 use crate::ledger::ReservedBuckets;
 use crate::model::{PARTS, ShareCounts, View};
 use crate::plan::{ActivePlan, Plan};
@@ -58,6 +58,7 @@ pub(crate) use saving::SavedPart;
 pub(crate) use shard::OpenBucket;
 use shard::Shard;
 use table::positions_of;
+use wall_clock::WallClock;
 
 /// The positions that the sweep visits under one lock, which takes some microseconds.
 const SWEEP_POSITIONS_PER_LOCK: usize = 1024;
@@ -92,8 +93,7 @@ pub(crate) struct Store {
     rows_max: u16,
     /// The shard that the sweep visits next.
     sweep_at: AtomicUsize,
-    /// Unix time minus monotonic time.
-    wall_offset_ns: AtomicI64,
+    wall: WallClock,
 }
 
 impl Store {
@@ -120,7 +120,7 @@ impl Store {
             reserved: ReservedBuckets::default(),
             rows_max,
             sweep_at: AtomicUsize::new(0),
-            wall_offset_ns: AtomicI64::new(0),
+            wall: WallClock::default(),
         }
     }
 
@@ -256,20 +256,6 @@ impl Store {
             counts.hot_buckets += shard.hot_rows() as u64;
             counts.unreplicated_buckets += u64::from(shard.used.unreplicated);
             counts.rows_max += u64::from(self.rows_max);
-        }
-    }
-
-    pub(crate) fn set_wall(&self, now_ns: u64, unix_ns: u64) {
-        self.wall_offset_ns
-            .store(saturated(i128::from(unix_ns) - i128::from(now_ns)), Ordering::Relaxed);
-    }
-
-    /// Both clocks at `now_ns`.
-    #[inline]
-    pub(crate) fn now(&self, now_ns: u64) -> Now {
-        Now {
-            ns: now_ns,
-            unix_ns: now_ns.saturating_add_signed(self.wall_offset_ns.load(Ordering::Relaxed)),
         }
     }
 }

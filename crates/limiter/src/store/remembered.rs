@@ -10,9 +10,9 @@ use crate::bucket::{
     BucketEvent, BucketUsage, Footprint, Freed, HotState, Parameters, Sides, Spent, UsageParts,
 };
 use crate::counters::RuleEvent;
-use crate::model::{BucketId, MergeBase, Op, SavedUsage, TailRow, When};
+use crate::model::{BucketId, Op, SavedUsage, TailRow, When};
 use crate::plan::ActivePlan;
-use crate::remembered::{Remembered, RememberedUsage};
+use crate::remembered::{BucketBase, PresentUsage, Remembered, RememberedUsage};
 
 /// Remembered usage takes at most this fraction of a shard.
 const REMEMBERED_PART: usize = 4;
@@ -192,6 +192,19 @@ impl LockedShard<'_> {
         }
     }
 
+    /// Remembers that the level `id` lacks `missing` ticks, or more if it remembers more, for at most
+    /// `life_ns_max` from now.
+    pub(crate) fn remember_level(&mut self, id: BucketId, missing: u64, life_ns_max: u64) {
+        self.change_remembered(id, None, |it, _, parameters, now| {
+            let Some(level) = parameters.level() else { return };
+            let (per_ns, per_unit) = (level.per_ns(), level.per_unit());
+            let missing = missing.max(it.units_in(When::Untimed, now.ns).saturating_mul(per_unit));
+            let saved = SavedUsage::Level { missing, per_ns, per_unit };
+            let usage = RememberedUsage::of((&saved, 0), life_ns_max, parameters, now.ns);
+            it.offer(usage, parameters, now);
+        });
+    }
+
     /// Applies [`Remembered::receive`] to what the bucket `id` remembers.
     #[inline(always)]
     pub(crate) fn receive_remembered(&mut self, id: BucketId, when: When, units: i64) {
@@ -252,13 +265,13 @@ impl LockedShard<'_> {
     }
 
     /// The published usage of the bucket `id` itself, unless its entries name their windows in full.
-    pub(crate) fn present_usage(&mut self, id: BucketId) -> Option<SavedUsage> {
+    pub(crate) fn present_usage(&mut self, id: BucketId) -> Option<PresentUsage> {
         self.read_replicated(id, |it| {
             let (saved, life_ns_max) =
                 to_saved(it.usage, it.usage.hot.as_ref(), it.parameters, it.now);
             let usage =
                 RememberedUsage::if_lasting((&saved, 0), life_ns_max, it.parameters, it.now.ns);
-            RememberedUsage::save_present(usage, it.parameters, it.now.ns)
+            PresentUsage::of(usage, it.parameters)
         })?
     }
 
@@ -268,7 +281,7 @@ impl LockedShard<'_> {
         id: BucketId,
         sides: Sides<Remembered>,
         late: &Sides<Vec<TailRow>>,
-        base: (MergeBase, bool),
+        base: BucketBase,
     ) {
         if sides.own.is_empty() && sides.theirs.is_empty() {
             // With nothing to compare, the late rows count as their deltas would have.
@@ -324,6 +337,24 @@ impl LockedShard<'_> {
             let is_new = is_converted || usage.spent.is_nothing() || parameters.level().is_none();
             shard.keep_loaded(loaded, (id, parameters, usage), is_new);
         });
+    }
+
+    /// Remembers the `usage` of a period that the wall clock has [outlived](RememberedUsage::outlived).
+    pub(crate) fn remember_outlived(&mut self, id: BucketId, usage: RememberedUsage) {
+        self.change_remembered(id, None, |remembered, _, _, now| remembered.keep(usage, now.ns));
+    }
+
+    /// Gives the open bucket `id` such usage back, if the wall clock has returned to its period.
+    pub(super) fn recall_outlived(
+        &mut self,
+        id: BucketId,
+        parameters: &Parameters,
+        usage: &mut BucketUsage,
+    ) {
+        let recalled = self.change_remembered(id, Some(parameters), |remembered, _, _, now| {
+            remembered.recall(parameters, false, now)
+        });
+        self.shard.raise_to(recalled, (id, parameters, usage), self.now);
     }
 
     fn keep_loaded(

@@ -59,22 +59,7 @@ pub(super) fn sweep(
             // To open the bucket would end a held tally before it can expire.
             && !(shard.has_tally(id) && shard.group().is_some_and(|group| !group.is_whole()))
         {
-            if chore == Chore::GiveWay
-                && let Some(rule) = plan.rule(id.rule_number)
-            {
-                rule.note_no_room(id.hash, now);
-            }
-            shard.update(id, |shard, record| {
-                if chore == Chore::Advance {
-                    return advance(record, plan.parameters_of(id), now);
-                }
-                record.usage.spent = Spent::Nothing;
-                if record.usage.hot.is_none()
-                    && record.own.as_deref().and_then(Allowance::terms).is_some()
-                {
-                    shard.replace_own(id, record, None);
-                }
-            });
+            perform(shard, id, chore, now, plan);
         }
     }
     shard.sweep_at = u16::try_from(end).expect("a table is small");
@@ -87,6 +72,24 @@ pub(super) fn sweep(
         shard.has_moved = true;
     }
     SweepStep { dropped: (entries - shard.used.entries).into(), finished }
+}
+
+fn perform(shard: &mut Shard, id: BucketId, chore: Chore, now: Now, plan: &Plan) {
+    if chore == Chore::GiveWay
+        && let Some(rule) = plan.rule(id.rule_number)
+    {
+        rule.note_no_room(id.hash, now);
+    }
+    shard.update(id, |shard, record| {
+        if chore == Chore::Advance {
+            return advance(record, plan.parameters_of(id), now);
+        }
+        record.usage.spent = Spent::Nothing;
+        if record.usage.hot.is_none() && record.own.as_deref().and_then(Allowance::terms).is_some()
+        {
+            shard.replace_own(id, record, None);
+        }
+    });
 }
 
 #[cold]
@@ -123,47 +126,62 @@ fn chore_at(
     plan: &Plan,
     crowded: Option<BucketOwner>,
 ) -> Option<(BucketId, Chore)> {
-    let now_ns = now.ns;
     let (id, RecordPeek { own, full_at, count, hot, unreplicated }) = shard.table.peek(position)?;
     // Draining unreplicated usage needs the time at which the level became full.
     if unreplicated.is_some() {
         return None;
     }
     let parameters = own.and_then(Allowance::parameters).or_else(|| plan.parameters_of(id));
-    let algorithm = parameters.map(|parameters| &parameters.algorithm);
+    let algorithm = parameters.map(|parameters| (parameters, &parameters.algorithm));
     let has_terms = own.and_then(Allowance::terms).is_some();
     let is_idle = match (full_at, count.as_deref(), algorithm) {
         // Without usage, only per-request parameters are left to drop. A hot state still needs them.
         (None, None, _) => has_terms && hot.is_none(),
-        (Some(full_at), _, Some(Algorithm::Level(level))) => {
-            let grace_ns = || match (&shard.peers, parameters) {
-                (Some(_), _) if has_terms => TERMS_GRACE_NS,
-                (Some(peers), Some(it)) if crowded.is_none() => peers.sync.sampler.holding_ns(it),
-                _ => 0,
-            };
+        (Some(full_at), _, Some((parameters, Algorithm::Level(level)))) => {
+            let grace_ns = || grace_ns(shard, parameters, has_terms, crowded.is_some());
             let is_full = |at_ns| TokenBucket::missing(full_at, level.tick(at_ns)) == 0;
-            is_full(now_ns) && is_full(now_ns.wrapping_sub(grace_ns()))
+            is_full(now.ns) && is_full(now.ns.wrapping_sub(grace_ns()))
         }
-        (_, Some(count), Some(Algorithm::Count(counter)))
-            if crowded.is_some_and(|owner| {
-                counter.finished(Some(count), now) > 0
-                    && counter.missing(Some(count), now) == 0
-                    && gives_way(id, plan, owner)
-            }) =>
-        {
-            return Some((id, Chore::GiveWay));
+        (_, Some(count), Some((_, Algorithm::Count(counter)))) => {
+            let gives_way = || crowded.is_some_and(|owner| gives_way(id, plan, owner));
+            return Some((id, chore_of_count(counter, count, now, gives_way)?));
         }
-        (_, Some(Count::Window(count)), Some(Algorithm::Count(Counter::Window(window))))
-            if now_ns >= count.ends_ns
-                && window.kept_ns(count, now_ns).is_some_and(|ns| ns > 0) =>
-        {
-            return Some((id, Chore::Advance));
-        }
-        (_, Some(count), Some(Algorithm::Count(counter))) => counter.is_idle(count, now_ns),
         // No parameters can read this usage any more, so it decides nothing.
         _ => true,
     };
     is_idle.then_some((id, Chore::Drop))
+}
+
+/// What the sweep must do with the `count` of a window or log, if anything.
+#[inline]
+fn chore_of_count(
+    counter: &Counter,
+    count: &Count,
+    now: Now,
+    gives_way: impl FnOnce() -> bool,
+) -> Option<Chore> {
+    let is_only_finished =
+        || counter.finished(Some(count), now) > 0 && counter.missing(Some(count), now) == 0;
+    if gives_way() && is_only_finished() {
+        return Some(Chore::GiveWay);
+    }
+    if let (Counter::Window(window), Count::Window(count)) = (counter, count)
+        && now.ns >= count.ends_ns
+        && window.kept_ns(count, now.ns).is_some_and(|ns| ns > 0)
+    {
+        return Some(Chore::Advance);
+    }
+    counter.is_idle(count, now.ns).then_some(Chore::Drop)
+}
+
+/// How long a level with `parameters` keeps its record after it has become full.
+#[inline]
+fn grace_ns(shard: &Shard, parameters: &Parameters, has_terms: bool, is_crowded: bool) -> u64 {
+    match &shard.peers {
+        Some(_) if has_terms => TERMS_GRACE_NS,
+        Some(peers) if !is_crowded => peers.sync.sampler.holding_ns(parameters),
+        _ => 0,
+    }
 }
 
 /// Ages all unreplicated usage up to `now`.

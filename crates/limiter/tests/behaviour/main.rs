@@ -30,6 +30,7 @@ mod networks;
 mod per_request;
 mod plan;
 mod properties;
+mod queues;
 mod remembered;
 mod replace;
 mod reservations;

@@ -128,6 +128,52 @@ fn assert_override_of_row_keeps_its_effect(row: &str) {
     assert_eq!(served(&limiter, ["ann"]), [8]);
 }
 
+/// The stored key does not show the scheme of such an entry.
+#[test]
+fn an_override_of_a_listed_entry_reaches_the_key_under_a_mask_or_another_spelling() {
+    let long = "0123456789abcdef";
+    for (entry, bare, stored_key) in [
+        ("Bearer ann", "ann", "masked-0123456789abcdef"),
+        ("bearer ann", "ann", "ann"),
+        (&*format!("Api-Key {long}"), long, long),
+    ] {
+        let of_keys = with_override(keys(&[entry, bare])).unwrap();
+        for plan in [with_rows(&[entry, bare, "bob"]).unwrap(), of_keys] {
+            let limiter = start(plan);
+            let request = Request::check(b"", entry.as_bytes());
+            let (quota, for_ns) = (Quota::Deny, None);
+            let deny = Operation::Override { request: request.clone(), limit: "l", quota, for_ns };
+            limiter.operate(START, &deny).unwrap();
+            let (mut stored, _) = limiter.commands_since(START, 0, 1);
+            stored[0].effect.as_mut().unwrap().parameters.as_mut().unwrap().0 = stored_key.into();
+            stored[0].version += 2;
+            limiter.merge_commands(START, stored);
+            assert_eq!(served(&limiter, [bare]), [0], "{entry}");
+            limiter.operate(START, &Operation::EndOverride { request, limit: "l" }).unwrap();
+            assert_eq!(served(&limiter, [bare]), [8], "{entry}");
+        }
+    }
+}
+
+#[test]
+fn a_masked_override_reaches_the_key_of_a_short_scheme_only_if_it_was_meant_for_that() {
+    for (meant, served_bare) in [("r5", 0), ("Token r5", 3)] {
+        let plan = || with_rows(&["Token r5"]).unwrap().with_secrets(["key".into()].into());
+        let stored_for = |key: &str| {
+            let (former, request) = (start(plan()), Request::check(b"", key.as_bytes()));
+            let deny =
+                Operation::Override { request, limit: "l", quota: Quota::Deny, for_ns: None };
+            former.operate(START, &deny).unwrap();
+            former.commands_since(START, 0, 1).0
+        };
+        let mut stored = stored_for(meant);
+        stored[0].target = stored_for("Token r5")[0].target.clone();
+        let limiter = start(plan());
+        limiter.merge_commands(START, stored);
+        assert_eq!(served(&limiter, ["r5", "Token r5"]), [served_bare, 0], "{meant}");
+    }
+}
+
 #[test]
 fn a_stored_ban_matches_both_forms() {
     let long = "k".repeat(1_020);

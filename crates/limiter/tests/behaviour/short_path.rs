@@ -122,7 +122,9 @@ impl Fleet {
             222..600 if self.seed >= COUNT_SEEDS => self.forward(at),
             _ => self.request(at),
         };
-        format!("{result} {}", self.nodes[at].limiter.flush_wanted())
+        let limiter = &self.nodes[at].limiter;
+        let advised = (self.members > 0).then(|| limiter.sync_state().flushes.take_advised());
+        format!("{result} {} {advised:?}", limiter.flush_wanted())
     }
 
     fn request(&mut self, at: usize) -> String {
@@ -173,13 +175,9 @@ impl Fleet {
         let mut key = Field::new(KEY_FIELD);
         key.add(rng.below(keys).to_string().into_bytes());
         let readings = Readings {
-            endpoints: [b"GET /".to_vec()].into(),
-            is_case_sensitive: false,
-            key,
-            attributes: Vec::new(),
             costs: Request::check(b"", b"").with_cost(rng.chance(950_000).into()).costs,
             details: rng.chance(500_000),
-            ambiguity: None,
+            ..Readings::new(b"GET /".to_vec(), key)
         };
         let checked = limiter.check_readings(*now_ns, &readings, false).unwrap();
         let Answer::Decided(decision) = checked.answer else { unreachable!("it may not wait") };
@@ -269,6 +267,7 @@ impl Fleet {
                 let is_stalled = self.rng.chance(300_000);
                 limiter.sync_state().conditions.store(Conditions {
                     alive_until_ns: if is_stalled { now_ns } else { u64::MAX },
+                    takes_advice: !self.may_split,
                     ..Conditions::default()
                 });
             }

@@ -3,7 +3,6 @@
 mod operations;
 mod queries;
 mod reservations;
-mod service_limits;
 mod wait;
 
 use std::ops::ControlFlow;

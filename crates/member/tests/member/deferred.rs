@@ -57,34 +57,26 @@ async fn a_cost_above_the_share_is_earmarked_and_passes() {
 }
 
 #[tokio::test]
-async fn a_check_gets_its_service_limits_whether_it_is_deferred_or_not() {
-    let fleet = MemberFleet::new(&["a", "b"]);
-    let members = fleet.start_all().await;
-    let mut limits = Vec::new();
-    for (key, cost) in [("at-once", 1), ("deferred", 80)] {
-        let request = Request::check(b"", key.as_bytes()).with_cost(cost);
-        let decision = members[0].acquire_with_limits(&request, TIMEOUT, &mut limits).await;
-        let remaining: Vec<_> = limits.iter().map(|limit| Some(limit.remaining)).collect();
-        assert_eq!(remaining, [decision.unwrap().verdict.remaining], "{key}");
-    }
-}
-
-#[tokio::test]
 async fn a_cancelled_check_spends_nothing() {
     let fleet = MemberFleet::new(&["a", "b", "c"]);
     let members = fleet.start_all().await;
-    let keys: Vec<_> = (0..20).map(|number| format!("k{number}")).collect();
-    for key in &keys {
+    let mut cancelled = Vec::new();
+    for key in (0..20).map(|number| format!("k{number}")) {
         let request = Request::check(b"", key.as_bytes()).with_cost(80);
-        // Poll once to defer the check, then drop it before any peer can answer.
-        tokio::select! {
+        // Poll once to defer the check, then drop it. The members have their own threads, so on a
+        // busy machine the peers can answer within that poll.
+        let is_cancelled = tokio::select! {
             biased;
-            decision = members[0].acquire(&request, TIMEOUT) => panic!("decided: {decision:?}"),
-            () = std::future::ready(()) => {}
+            _ = members[0].acquire(&request, TIMEOUT) => false,
+            () = std::future::ready(()) => true,
+        };
+        if is_cancelled {
+            cancelled.push(key.clone());
         }
     }
+    assert!(!cancelled.is_empty(), "no check was deferred");
     until("no check is deferred", || members[0].status().cluster.deferred == 0).await;
-    for key in &keys {
+    for key in &cancelled {
         for member in &members {
             until("the reservation is released", || left(member, key) == 100).await;
         }

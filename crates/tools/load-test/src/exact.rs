@@ -34,6 +34,38 @@ pub struct Demand {
     pub hold_ns: Option<u64>,
 }
 
+/// The window in which a bucket has come closest to its limit, or has exceeded it most.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(crate) struct WorstWindow {
+    /// The units that certainly passed in it.
+    pub(crate) passed: f64,
+    /// How far that is above the limit. It is negative if the bucket stayed below.
+    pub(crate) overshoot: f64,
+}
+
+impl WorstWindow {
+    fn of_bucket(rate: Rate, burst: u64, passed: &[DecisionInterval]) -> Self {
+        let bound = RateBound::new(rate, burst);
+        let Some(window) = WindowSearch::of_intervals(&bound, passed) else {
+            return Self { passed: 0.0, overshoot: -(burst as f64) };
+        };
+        let overshoot = bound.overshoot(&window) as f64 / bound.ticks(1) as f64;
+        Self { passed: window.units as f64, overshoot }
+    }
+
+    /// That of the times at which a queue has told its calls to leave. An exact queue lets one call
+    /// leave at once, and the others at its `rate`.
+    pub(crate) fn of_turns(rate: Rate, turns: &[DecisionInterval]) -> Self {
+        let one_call = turns.iter().map(|it| it.units).fold(1, u64::max);
+        Self::of_bucket(rate, one_call, turns)
+    }
+
+    /// The units that an exact limiter admits in that window.
+    pub(crate) fn exact(self) -> f64 {
+        self.passed - self.overshoot.ceil()
+    }
+}
+
 /// A quota that counts, in a run whose times count from its start.
 #[derive(Clone, Copy, Debug)]
 pub struct ExactQuota<'q> {
@@ -66,12 +98,15 @@ impl<'q> ExactQuota<'q> {
     /// negative if the bucket stayed below it. The interval of a slot is the time for which it was
     /// certainly taken.
     pub fn overshoot(&self, admitted: &[DecisionInterval]) -> f64 {
+        self.worst_window(admitted).overshoot
+    }
+
+    /// The window of [`Self::overshoot`].
+    pub(crate) fn worst_window(&self, admitted: &[DecisionInterval]) -> WorstWindow {
         let capacity = capacity(self.quota) as f64;
-        match *self.quota {
+        let overshoot = match *self.quota {
             Quota::TokenBucket { rate, burst } | Quota::LeakyBucket { rate, burst, .. } => {
-                let bound = RateBound::new(rate, burst);
-                let worst = WindowSearch::of_intervals(&bound, admitted);
-                worst.map_or(-capacity, |it| bound.overshoot(&it) as f64 / bound.ticks(1) as f64)
+                return WorstWindow::of_bucket(rate, burst, admitted);
             }
             // A unit expires exactly one period after its admission.
             Quota::SlidingLog { period_ns, .. } => {
@@ -84,7 +119,8 @@ impl<'q> ExactQuota<'q> {
                 highest(admitted.iter().flat_map(edges).collect()) as f64 - capacity
             }
             _ => self.window_overshoot(admitted),
-        }
+        };
+        WorstWindow { passed: capacity + overshoot.ceil(), overshoot }
     }
 
     /// A unit counts only if it was sent and answered in the same window. It is charged at its

@@ -53,5 +53,5 @@ pub use client::RetryingClient;
 pub use fingerprint::RunFingerprint;
 pub use record::{KeyOvershoot, Probe, RunRecord, SimOutcome};
 pub use report::{SimReport, simulate};
-pub use scenario::{LimitSpec, Scenario, ScriptAction, SimAlgorithm};
+pub use scenario::{LimitSpec, Mode, Scenario, ScriptAction, SimAlgorithm};
 pub use simulation::Simulation;

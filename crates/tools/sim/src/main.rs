@@ -13,18 +13,18 @@ use sim::gateway::GatewayLoad;
 use sim::search::{self, Class, SearchOptions};
 use sim::suite::Suite;
 use sim::workload::Arrival;
-use sim::{RunRecord, Scenario, SimAlgorithm, Simulation, gateway, lives, simulate, table};
+use sim::{Mode, RunRecord, Scenario, SimAlgorithm, Simulation, gateway, lives, simulate, table};
 
 /// Time between two lines of levels in a replay, in ns.
 const PROBE_EVERY_NS: u64 = 1_000_000;
 
 const USAGE: &str = "rlnode-sim runs whole clusters on virtual clocks and a virtual network.
 
-  rlnode-sim table [REQUIREMENT...] [N=SIZE...]
+  rlnode-sim table [REQUIREMENT...] [N=SIZE...] [--mode NAME]
       Print the accuracy tables, or only the requirements with these numbers.
       Exit with 1 if a figure misses its bound or a run breaks an invariant.
       `algorithms` selects the table that runs the same workloads under each algorithm.
-  rlnode-sim fleet [LIMIT...] [N=SIZE...] [OPTION...] [--algorithm NAME]
+  rlnode-sim fleet [LIMIT...] [N=SIZE...] [OPTION...] [--algorithm NAME] [--mode NAME]
       Measure needless denials, overshoot and messages under many keys, with honest bursts.
       By default it runs 5/15m, 10/s, 100/min and 100/s on 3, 8 and 16 members. Options:
         zipf, new                   only Zipf over 100,000 keys, or only a stream of new keys
@@ -36,7 +36,7 @@ const USAGE: &str = "rlnode-sim runs whole clusters on virtual clocks and a virt
                                     a sick host; the table then shows what the others suffer
         floods                      instead of zipf or new: keys that flood while a host is sick
         skipping, waiting           what members do about late peers; they skip by default
-  rlnode-sim search SEEDS [FIRST] [N=SIZE...] [CLASS...] [--algorithm NAME] [--skew MS]
+  rlnode-sim search SEEDS [FIRST] [N=SIZE...] [CLASS...] [--algorithm NAME] [--mode NAME] [--skew MS]
       Check the invariants in random scenarios: by default every size and class, with a token
       bucket. --skew sets the largest offset between wall clocks.
   rlnode-sim gateways SEEDS [FIRST]
@@ -62,7 +62,7 @@ const USAGE: &str = "rlnode-sim runs whole clusters on virtual clocks and a virt
         --as-data date=D commit=C   print a new crates/tools/sim/src/attack/finds.txt
   rlnode-sim found
       Print crates/daemon/config/src/attack_results.rs, generated from the committed finds.
-  rlnode-sim replay SIZE CLASS SEED [--algorithm NAME] [--skew MS]
+  rlnode-sim replay SIZE CLASS SEED [--algorithm NAME] [--mode NAME] [--skew MS]
       Replay a run of the search or a committed find, and print the events of its nodes.
   rlnode-sim replay gateways SEED
       Replay a run with gateways, and print its operations and the usage on each node.
@@ -73,6 +73,7 @@ const USAGE: &str = "rlnode-sim runs whole clusters on virtual clocks and a virt
 
 Default sizes:   2, 3, 5, 7, 10, 32, 50 (tables omit 7 and 32)
 Search classes:  fault-free, delays, large-costs, faults, clients
+Modes:           default, balanced (tables and searches run both, and a replay the first)
 Suites:          search, gateways, lives
 Attack classes:  undisturbed, disturbed
 Algorithms:      token-bucket, leaky-bucket, leaky-queue, fixed-window, sliding-window, sliding-log
@@ -101,15 +102,15 @@ fn main() -> ExitCode {
 /// Runs the command in `words` and returns the number of violations.
 fn run(words: &[String], emit: &mut impl FnMut(&str)) -> Result<u64, String> {
     let (command, words) = words.split_first().ok_or("missing command")?;
-    let (options, words) = options(words)?;
+    let (options, modes, words) = options(words)?;
     let sizes: Vec<usize> = words.iter().filter_map(|word| size(word)).collect();
     let rest: Vec<String> = words.iter().filter(|word| size(word).is_none()).cloned().collect();
     match command.as_str() {
         "table" => {
             let sizes = if sizes.is_empty() { table::SIZES.to_vec() } else { sizes };
-            table::print(&rest, &sizes, emit).map(|findings| findings as u64)
+            table::print(&rest, &sizes, &modes, emit).map(|findings| findings as u64)
         }
-        "fleet" => FleetTable::parse(&rest, sizes, options.algorithm)?.print(emit),
+        "fleet" => FleetTable::parse(&rest, sizes, modes, options.algorithm)?.print(emit),
         "search" => {
             let numbers: Vec<u64> = rest.iter().filter_map(|word| word.parse().ok()).collect();
             let words = rest.iter().filter(|word| word.parse::<u64>().is_err());
@@ -118,7 +119,7 @@ fn run(words: &[String], emit: &mut impl FnMut(&str)) -> Result<u64, String> {
             let sizes = if sizes.is_empty() { SIZES.to_vec() } else { sizes };
             let seeds = *numbers.first().ok_or("missing number of seeds")?;
             let first = numbers.get(1).copied().unwrap_or(0);
-            search::search(options, &sizes, &classes, (first, seeds), emit)
+            search::search(options, &sizes, &classes, &modes, (first, seeds), emit)
         }
         "gateways" => gateway::search(seeds(command, &rest)?, emit),
         "lives" => lives::search(seeds(command, &rest)?, emit),
@@ -166,8 +167,9 @@ fn run(words: &[String], emit: &mut impl FnMut(&str)) -> Result<u64, String> {
     }
 }
 
-/// Parses `--algorithm` and `--skew`, and returns the remaining arguments too.
-fn options(words: &[String]) -> Result<(SearchOptions, Vec<String>), String> {
+/// Parses `--algorithm`, `--mode` and `--skew`. Also returns the modes of a table, and the remaining arguments.
+fn options(words: &[String]) -> Result<(SearchOptions, Vec<Mode>, Vec<String>), String> {
+    let mut modes = Mode::ALL.to_vec();
     let mut options = SearchOptions::of(SimAlgorithm::TokenBucket);
     let mut rest = Vec::new();
     let mut words = words.iter();
@@ -179,6 +181,12 @@ fn options(words: &[String]) -> Result<(SearchOptions, Vec<String>), String> {
                 options.algorithm = SimAlgorithm::from_word(name)
                     .ok_or_else(|| format!("unknown algorithm `{name}`"))?;
             }
+            "--mode" => {
+                let name = value()?;
+                options.mode =
+                    Mode::from_word(name).ok_or_else(|| format!("unknown mode `{name}`"))?;
+                modes = vec![options.mode];
+            }
             "--skew" => {
                 let ms = value()?;
                 options.skew_ms = ms.parse().map_err(|_| format!("`{ms}` is not a time in ms"))?;
@@ -186,7 +194,7 @@ fn options(words: &[String]) -> Result<(SearchOptions, Vec<String>), String> {
             _ => rest.push(word.clone()),
         }
     }
-    Ok((options, rest))
+    Ok((options, modes, rest))
 }
 
 /// The size in `N=SIZE`.

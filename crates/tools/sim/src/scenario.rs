@@ -1,7 +1,7 @@
 //! The description of a run: nodes, limits, requests and faults.
 
 use crate::process::KeyRequest;
-use limiter::internals::Leeway;
+use limiter::internals::{Leeway, QuotaFit};
 use limiter::{
     CustomerPlan, CustomerTable, Limit, Overdraft, Plan, PlanError, Quota, Rate, Selector,
     Unmatched, WhenLate, Window,
@@ -70,6 +70,33 @@ impl SimAlgorithm {
     }
 }
 
+/// How the members share a limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mode {
+    /// With the `overdraft` and `when_late` that a node chooses for a limit with only a name and a rate.
+    Default,
+    /// Without an overdraft.
+    Balanced,
+}
+
+impl Mode {
+    /// Both modes, in the order of a table's columns.
+    pub const ALL: [Self; 2] = [Self::Default, Self::Balanced];
+
+    /// The name on the command line.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Default => "default",
+            Self::Balanced => "balanced",
+        }
+    }
+
+    /// Parses the name of a mode.
+    pub fn from_word(word: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|mode| mode.as_str() == word)
+    }
+}
+
 /// A midnight in 2027, so that a run starts at the edge of any window of a usual length.
 pub(crate) const MIDNIGHT_NS: u64 = 20_833 * 86_400 * SECOND;
 
@@ -109,6 +136,17 @@ impl LimitSpec {
     pub fn with_overdraft(self, units: u32, when_late: WhenLate) -> Self {
         let overdraft = u32::try_from(self.burst).map_or(units, |burst| units.min(burst));
         Self { leeway: Leeway { overdraft, when_late }, ..self }
+    }
+
+    /// Replaces `overdraft` and `when_late` by those of `mode` on `nodes` members. They depend on the
+    /// algorithm, so choose that first.
+    #[must_use]
+    pub fn in_mode(self, mode: Mode, nodes: usize) -> Self {
+        let leeway = match mode {
+            Mode::Default => QuotaFit::new(nodes).leeway(&self.quota(), None),
+            Mode::Balanced => Leeway::default(),
+        };
+        Self { leeway, ..self }
     }
 
     /// The overshoot that the overdraft may add on `nodes` members, in units.
@@ -316,6 +354,14 @@ impl Scenario {
     pub fn with_overdraft(mut self, units: u32, when_late: WhenLate) -> Self {
         let limits = self.versions.iter_mut().flatten().chain(&mut self.truth);
         limits.for_each(|spec| *spec = spec.with_overdraft(units, when_late));
+        self
+    }
+
+    /// Applies [`LimitSpec::in_mode`] to every limit.
+    #[must_use]
+    pub fn in_mode(mut self, mode: Mode) -> Self {
+        let limits = self.versions.iter_mut().flatten().chain(&mut self.truth);
+        limits.for_each(|spec| *spec = spec.in_mode(mode, self.nodes));
         self
     }
 

@@ -9,8 +9,8 @@ use rng::Rng;
 use crate::client::RetryingClient;
 use crate::clock::{MS, SECOND};
 use crate::network::{LinkMatrix, Partition};
-use crate::report::{SimReport, simulate};
-use crate::scenario::{LimitSpec, Scenario, ScriptAction, SimAlgorithm, all_nodes, halves};
+use crate::report::{SimReport, percent, simulate};
+use crate::scenario::{LimitSpec, Mode, Scenario, ScriptAction, SimAlgorithm, all_nodes, halves};
 use crate::workload::{Arrival, NodeSpread, PoissonLoad, WorkloadBuilder, seconds, to_u64};
 
 /// An hour, in nanoseconds.
@@ -60,6 +60,8 @@ pub struct SearchRun {
     pub report: SimReport,
     /// Capacity, in units.
     pub burst: u64,
+    /// The overshoot that its overdraft may add, in % of that.
+    pub price_percent: f64,
     /// The invariant violations, and everything that had not settled at the end.
     pub violations: Vec<String>,
     /// The fingerprint of the run.
@@ -71,21 +73,29 @@ pub struct SearchRun {
 pub struct SearchOptions {
     /// The algorithm of the limit.
     pub algorithm: SimAlgorithm,
+    /// Its overdraft.
+    pub mode: Mode,
     /// The maximum wall clock skew, in ms. Runs cap it at half a window, because a node counts
     /// usage from a distant window in its current one.
     pub skew_ms: u64,
 }
 
 impl SearchOptions {
-    /// The options for `algorithm`, without skew.
+    /// The options for `algorithm`, in the default mode and without skew.
     pub fn of(algorithm: SimAlgorithm) -> Self {
-        Self { algorithm, skew_ms: 0 }
+        Self { algorithm, mode: Mode::Default, skew_ms: 0 }
+    }
+
+    /// Replaces the mode.
+    #[must_use]
+    pub fn in_mode(self, mode: Mode) -> Self {
+        Self { mode, ..self }
     }
 
     /// Generates a scenario. Its requests and faults are the same for every algorithm. With
     /// windows, the run starts at a random point of a window.
     pub fn scenario(&self, nodes: usize, class: Class, seed: u64) -> Scenario {
-        let mut scenario = scenario(nodes, class, seed).by(self.algorithm);
+        let mut scenario = scenario(nodes, class, seed).by(self.algorithm).in_mode(self.mode);
         if self.algorithm.has_windows() {
             let mut rng = Rng::new(seed).fork(0x5ee);
             let window_ns = scenario.truth[0].window_ns();
@@ -107,29 +117,23 @@ impl SearchOptions {
     }
 }
 
-/// Generates and runs a scenario with a token bucket.
-///
-/// # Errors
-/// Fails if the limiter rejects the parameters.
-pub fn run(nodes: usize, class: Class, seed: u64) -> Result<SearchRun, String> {
-    finding(&scenario(nodes, class, seed))
-}
-
 fn finding(scenario: &Scenario) -> Result<SearchRun, String> {
     let (record, report) = simulate(scenario)?;
     let at = |at_ns: i64| at_ns as f64 / SECOND as f64;
     let violations =
         record.violations.iter().map(|(at_ns, what)| format!("{:.4} s: {what}", at(*at_ns)));
     let stuck = record.stuck.iter().map(|what| format!("at the end: {what}"));
+    let limit = scenario.truth[0];
     Ok(SearchRun {
-        burst: scenario.truth[0].burst,
+        burst: limit.burst,
+        price_percent: percent(limit.price(scenario.nodes) as f64, limit.burst as f64),
         violations: violations.chain(stuck).collect(),
         fingerprint: record.fingerprint.hash(),
         report,
     })
 }
 
-/// Generates a scenario with a token bucket.
+/// Generates a scenario with a balanced token bucket.
 pub fn scenario(nodes: usize, class: Class, seed: u64) -> Scenario {
     let mut rng = Rng::new(seed).fork(nodes as u64 * 16 + class as u64);
     if class == Class::Clients {
@@ -328,8 +332,8 @@ pub(crate) fn faults(scenario: &mut Scenario, end_ns: u64, rng: &mut Rng) {
     scenario.script.compact_sort_by_key(|(at_ns, _)| *at_ns);
 }
 
-/// Runs `seeds` seeds from `first` for each size and class. Passes `emit` one summary line per pair
-/// and one line per failed run. Returns the number of failed runs.
+/// Runs `seeds` seeds from `first` for each size, class and mode. Passes `emit` one summary line for each
+/// of those, and one line per failed run. Returns the number of failed runs.
 ///
 /// # Errors
 /// Fails if the limiter rejects the parameters.
@@ -337,32 +341,32 @@ pub fn search(
     options: SearchOptions,
     sizes: &[usize],
     classes: &[Class],
+    modes: &[Mode],
     (first, seeds): (u64, u64),
     mut emit: impl FnMut(&str),
 ) -> Result<u64, String> {
     let mut violations = 0;
-    for nodes in sizes {
-        for class in classes {
+    for &nodes in sizes {
+        for (class, mode) in classes.iter().flat_map(|it| modes.iter().map(|mode| (*it, *mode))) {
+            let name = format!("N = {nodes}, {}, {}", class.as_str(), mode.as_str());
             let mut findings = Vec::new();
             for seed in first..first + seeds {
-                let finding = options.run(*nodes, *class, seed)?;
+                let finding = options.in_mode(mode).run(nodes, class, seed)?;
                 if let Some(fault) = finding.violations.first() {
                     violations += 1;
-                    let (class, more) = (class.as_str(), finding.violations.len() - 1);
-                    emit(&format!(
-                        "BROKEN: N = {nodes}, {class}, seed {seed}: {fault} (and {more} more)"
-                    ));
+                    let more = finding.violations.len() - 1;
+                    emit(&format!("BROKEN: {name}, seed {seed}: {fault} (and {more} more)"));
                 }
                 findings.push((seed, finding));
             }
-            emit(&summary(*nodes, *class, &findings));
+            emit(&summary(&name, &findings));
         }
     }
     Ok(violations)
 }
 
 /// Formats the worst case and the percentiles of the overshoot and of the unused quota.
-fn summary(nodes: usize, class: Class, findings: &[(u64, SearchRun)]) -> String {
+fn summary(name: &str, findings: &[(u64, SearchRun)]) -> String {
     let mut overshoot: Vec<(f64, u64)> =
         findings.iter().map(|(seed, finding)| (finding.report.overshoot_percent, *seed)).collect();
     let large = findings.iter().filter(|(_, finding)| finding.burst >= 300);
@@ -380,10 +384,9 @@ fn summary(nodes: usize, class: Class, findings: &[(u64, SearchRun)]) -> String 
         (at(&overshoot, 99).unwrap_or_default().0, at(&overshoot, 90).unwrap_or_default().0);
     let (unused, unused_seed) = at(&lost, 100).unwrap_or_default();
     format!(
-        "N = {nodes}, {}, {} runs: overshoot worst {worst:.1} % of B \
+        "{name}, {} runs: overshoot worst {worst:.1} % of B \
          (seed {seed}; B >= 300: {large:.1} %), p99 {p99:.1}, p90 {p90:.1}; \
          unused worst {unused:.1} % (seed {unused_seed}), p90 {:.1}, median {:.1}",
-        class.as_str(),
         findings.len(),
         at(&lost, 90).unwrap_or_default().0,
         at(&lost, 50).unwrap_or_default().0,
@@ -407,7 +410,11 @@ mod tests {
     fn requests_and_faults_do_not_depend_on_the_algorithm() {
         let bucket = scenario(3, Class::Faults, 7);
         for algorithm in SimAlgorithm::ALL {
-            let other = SearchOptions { algorithm, skew_ms: 250 }.scenario(3, Class::Faults, 7);
+            let other = SearchOptions { algorithm, mode: Mode::Balanced, skew_ms: 250 }.scenario(
+                3,
+                Class::Faults,
+                7,
+            );
             assert_eq!(other.arrivals, bucket.arrivals);
             assert_eq!(format!("{:?}", other.script), format!("{:?}", bucket.script));
             assert_eq!(other.truth[0], bucket.truth[0].by(algorithm));

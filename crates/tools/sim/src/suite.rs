@@ -1,7 +1,7 @@
 //! The seeded runs whose fingerprints `scripts/fingerprints` compares.
 
 use crate::fingerprint::RunFingerprint;
-use crate::scenario::{Scenario, SimAlgorithm};
+use crate::scenario::{Mode, Scenario, SimAlgorithm};
 use crate::search::{Class, SearchOptions};
 use crate::simulation::Simulation;
 use crate::{gateway, lives, overload};
@@ -13,7 +13,7 @@ const SKEW_MS: u64 = 250;
 /// A family of seeded runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Suite {
-    /// The runs of [`crate::search`]. The seed also selects the size, class and algorithm.
+    /// The runs of [`crate::search`]. The seed also selects the size, class, algorithm and mode.
     Search,
     /// The runs of [`gateway`].
     Gateways,
@@ -50,9 +50,11 @@ impl Suite {
     }
 }
 
-/// Any 30 seeds in a row have each class under each algorithm.
+/// Any 30 seeds in a row have each class under each algorithm. The mode changes after every 30.
 fn search_scenario(seed: u64) -> Scenario {
-    let options = SearchOptions { algorithm: in_turn(&SimAlgorithm::ALL, seed), skew_ms: SKEW_MS };
+    let algorithm = in_turn(&SimAlgorithm::ALL, seed);
+    let options =
+        SearchOptions { algorithm, mode: in_turn(&Mode::ALL, seed / 30), skew_ms: SKEW_MS };
     options.scenario(in_turn(&SIZES, seed), in_turn(&Class::ALL, seed), seed)
 }
 

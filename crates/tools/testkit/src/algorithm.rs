@@ -74,9 +74,13 @@ impl Algorithm {
     /// One limit with an override per algorithm. Each matches the key that has the algorithm's
     /// name.
     pub fn key_of_each(limit: u64, period: &str) -> String {
+        // A long limit refuses overrides that select by nothing but `keys`.
+        let condition = "absent = [\"unsent\"]";
         let one = |it: &Self| {
             let (name, lines) = (it.name(), it.lines(limit, period));
-            format!("[[limit.override]]\nname = \"{name}\"\nkeys = [\"{name}\"]\n{lines}\n")
+            format!(
+                "[[limit.override]]\nname = \"{name}\"\nkeys = [\"{name}\"]\n{condition}\n{lines}\n"
+            )
         };
         let base = format!(
             "[[limit]]\nname = \"per-key\"\noverdraft = 0\nrate = \"{limit}/{period}\"\n\n"

@@ -379,6 +379,8 @@ impl Node {
         self.signal(Signal::TERM);
         let status = self.wait(PATIENCE);
         assert_eq!(status.code(), Some(0), "{status:?}:\n{}", self.log.text());
+        // After a restart, that was the status of the first process.
+        wait_until("the node to exit", PATIENCE, || process::has_exited(self.id()));
     }
 
     /// Kills the process with SIGKILL.

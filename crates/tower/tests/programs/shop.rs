@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use axum::Router;
-use axum::body::Body;
+use axum::body::{Body, Bytes};
 use axum::extract::{Path, Query, Request};
 use axum::http::{HeaderMap, HeaderValue, Response, StatusCode};
 use axum::middleware::{Next, from_fn};
@@ -85,6 +85,17 @@ fn login_shop(limit: RateLimitLayer) -> Router {
         .layer(limit.outcome(Outcome::failures([401, 403])))
 }
 
+/// The application of tests/node/clients/policy.
+async fn as_asked(headers: HeaderMap, _body: Bytes) -> Response<String> {
+    let values = |name| headers.get_all(name).iter().filter_map(|it| it.to_str().ok());
+    let mut response = Response::builder().status(values("answer-status").next().unwrap_or("200"));
+    for (name, value) in values("answer-header").filter_map(|it| it.split_once(':')) {
+        response = response.header(name, value.trim());
+    }
+    let size = values("answer-bytes").find_map(|it| it.parse().ok());
+    response.body(size.map_or("application".into(), |it| "x".repeat(it))).expect("a valid head")
+}
+
 fn slow_down() -> Response<String> {
     Response::builder().status(418).body("slow down".to_owned()).expect("a valid status")
 }
@@ -102,12 +113,13 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let options = Options { timeout, ..Options::default() };
     let client = Client::with_failover(Addresses::from_environment()?, options)?;
     let header = variable("SHOP_KEY_HEADER");
-    let limit = RateLimitLayer::from_client(client)
+    let limit = RateLimitLayer::from_client(client.clone())
         .key_header(if header.is_empty() { "x-api-key" } else { &header })
         .trust_proxies("x-forwarded-for", ["127.0.0.1".parse()?]);
     let files = variable("FILES").into();
     let app = match mode.as_str() {
         "login" => login_shop(limit),
+        "policy" => Router::new().fallback(as_asked).layer(RateLimitLayer::from_client(client)),
         "own" => shop(limit.headers(false).on_denied(|_, _| slow_down()), files),
         _ => shop(limit, files),
     };

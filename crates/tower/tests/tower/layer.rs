@@ -78,6 +78,11 @@ fn only(limit: Limit) -> RateLimitLayer {
     RateLimitLayer::from_plan(Plan::compile(vec![limit], Unmatched::Allow).expect("a valid limit"))
 }
 
+fn login(count: u64) -> RateLimitLayer {
+    let selector = limiter::Selector::default().with_endpoints(["GET /api/login"]);
+    only(Limit::new("login", Rate::per_hour(count).into()).with_selector(selector))
+}
+
 #[tokio::test]
 async fn passes_with_headers_and_then_answers_429() {
     let app = app(per_hour(1));
@@ -117,8 +122,8 @@ async fn a_missing_address_is_an_error_instead_of_one_bucket_for_all() {
     let failed = send(&app(per_hour(1)), "", "/", &[]).await;
     assert_eq!(failed.0, 500);
     assert!(failed.problem()["detail"].as_str().unwrap().contains("with_connect_info"));
-    let behind_proxy = per_hour(1).key_header("x-key").trust_proxies("x-real-ip", []);
-    assert_eq!(send(&app(behind_proxy), "", "/", &[]).await.0, 500);
+    let by_key = app(per_hour(1).key_header("x-key"));
+    assert_eq!(send(&by_key, "", "/", &[("x-key", "ann")]).await.0, 500);
 }
 
 #[tokio::test]
@@ -147,15 +152,29 @@ async fn only_trusted_proxies_name_the_client() {
     assert_eq!(ignored.key, b"10.0.0.1");
 }
 
+/// Behind a local nginx, one guesser once blocked all visitors.
 #[tokio::test]
-async fn callers_without_a_key_or_an_address_share_one_bucket() {
+async fn a_peer_on_loopback_is_a_local_proxy_unless_proxies_are_named() {
+    let named = per_hour(1).trust_proxies("x-forwarded-for", ["10.0.0.0/8".parse().unwrap()]);
+    for (layer, peer, line, key) in [
+        (per_hour(1), "127.0.0.1:1", "10.0.0.1, 192.0.2.7", "unix:192.0.2.7"),
+        (per_hour(1), "[::1]:1", "2001:db8::7", "unix:2001:db8::/64"),
+        (per_hour(1), "127.0.0.1:1", "127.0.0.1", "127.0.0.1"),
+        (named, "127.0.0.1:1", "192.0.2.7", "127.0.0.1"),
+    ] {
+        assert_eq!(check_of(&layer, peer, &[("x-forwarded-for", line)]).await.key, key.as_bytes());
+    }
+}
+
+#[tokio::test]
+async fn a_missing_key_and_an_empty_one_share_a_bucket() {
     let by_function =
         per_hour(1).key_with(|request| Some(request.headers.get("key")?.as_bytes().to_vec()));
     for app in [per_hour(1).key_header("Key"), by_function].map(app) {
         let mut statuses = Vec::new();
         for headers in [&[("key", "a")][..], &[("key", "b")], &[("key", "a")], &[], &[("key", "")]]
         {
-            statuses.push(send(&app, "", "/", headers).await.0);
+            statuses.push(send(&app, "192.0.2.1:1", "/", headers).await.0);
         }
         assert_eq!(statuses, [200, 200, 429, 200, 429]);
     }
@@ -222,23 +241,21 @@ async fn a_peer_on_a_unix_socket_forwards_the_addresses_of_the_shared_vectors() 
 async fn only_a_list_may_repeat_as_the_key_header() {
     for (name, statuses) in [("X-Api-Key", [400, 200]), ("X-Forwarded-For", [200, 429])] {
         let app = app(per_hour(1).key_header(name));
-        let repeated = send(&app, "", "/", &[(name, "first"), (name, "second")]).await;
-        let single = send(&app, "", "/", &[(name, "first")]).await;
+        let repeated = send(&app, "192.0.2.1:1", "/", &[(name, "first"), (name, "second")]).await;
+        let single = send(&app, "192.0.2.1:1", "/", &[(name, "first")]).await;
         assert_eq!([repeated.0, single.0], statuses, "{name}");
     }
 }
 
 #[tokio::test]
 async fn every_spelling_of_a_nested_path_counts_as_the_whole_path() {
-    let mut limit = Limit::new("login", Rate::per_hour(3).into());
-    limit = limit.with_selector(limiter::Selector::default().with_endpoints(["GET /api/login"]));
-    let inner = Router::new().route("/{*rest}", any(|| async {})).layer(only(limit));
+    let inner = Router::new().route("/{*rest}", any(|| async {})).layer(login(4));
     let app = Router::new().nest("/api", inner);
     let mut remaining = Vec::new();
-    for path in ["/api/login?x=1", "/api/other", "/api/%6cogin", "/api//login"] {
+    for path in ["/api/login?x=1", "/api/other", "/api/%6cogin", "/api//login", "/api/LOGIN/"] {
         remaining.push(send(&app, "192.0.2.1:1", path, &[]).await.header("x-ratelimit-remaining"));
     }
-    assert_eq!(remaining, ["2", "", "1", "0"]);
+    assert_eq!(remaining, ["3", "", "2", "1", "0"]);
 }
 
 #[tokio::test]
@@ -253,13 +270,13 @@ async fn a_function_sets_costs_and_skips_requests() {
 
 #[tokio::test]
 async fn a_request_that_cannot_be_checked_does_not_pass() {
-    for path in ["/files/../health", "/files/%2E%2e/health", "/./login"] {
-        assert_eq!(send(&app(per_hour(1)), "192.0.2.1:1", path, &[]).await.0, 400, "{path}");
+    for path in ["/files/../login", "/files/%2E%2e/login", "/a%00"] {
+        assert_eq!(send(&app(login(1)), "192.0.2.1:1", path, &[]).await.0, 400, "{path}");
     }
     let too_long = per_hour(1).adjust(|_, check| check.key = vec![b'k'; 300_000]);
-    assert_eq!(get(&app(too_long)).await.0, 400);
+    assert_eq!(get(&app(too_long)).await.0, 431);
     let too_many = per_hour(1).adjust(|_, check| {
-        check.attributes.extend((0..16).map(|n| (n.to_string(), Vec::new())));
+        check.attributes.extend((0..17).map(|n| (n.to_string(), Vec::new())));
     });
     assert_eq!(get(&app(too_many)).await.0, 500);
 }
@@ -271,6 +288,19 @@ async fn an_outer_layer_keeps_the_headers_of_an_inner_one() {
     let denied = get(&app).await;
     assert_eq!((denied.0, &*denied.header("x-ratelimit-limit")), (429, "1"));
     assert_eq!(denied.header("ratelimit-policy"), r#""per-key";q=1;w=3600, "outer";q=9;w=3600"#);
+}
+
+#[tokio::test]
+async fn an_inner_layer_asks_again_if_a_header_that_counts_has_changed() {
+    for (name, remaining) in [("x-request-id", "Some(8)"), ("x-http-method", "Some(7)")] {
+        let layer = per_hour(9);
+        let change = move |mut request: Request<Body>| {
+            request.headers_mut().insert(name, "DELETE".parse().unwrap());
+            request
+        };
+        let between = tower::util::MapRequestLayer::new(change);
+        assert_eq!(get(&app(layer.clone()).layer(between).layer(layer)).await.2, remaining);
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -317,8 +347,8 @@ async fn a_queued_request_holds_no_permit_of_the_inner_service() {
     let hello = tower::service_fn(|_| async { Ok::<_, Infallible>(Response::new(String::new())) });
     let service =
         RateLimitLayer::new(quota).key_header("key").layer(ConcurrencyLimit::new(hello, 1));
-    let call =
-        |key| service.clone().oneshot(Request::get("/").header("key", key).body(()).unwrap());
+    let request = || Request::get("/").extension(SocketAddr::from(([192, 0, 2, 1], 1)));
+    let call = |key| service.clone().oneshot(request().header("key", key).body(()).unwrap());
     call("busy").await.unwrap();
     let queued = tokio::spawn(call("busy"));
     tokio::task::yield_now().await;

@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -18,6 +18,8 @@ use rlnode_tower::client::{Address, Client, OnSilence, Options};
 use rlnode_tower::limiter::{Limit, Plan, Quota, Selector, Unmatched};
 use rlnode_tower::{Outcome, Rate, RateLimitLayer};
 use tower::ServiceExt;
+
+const PEER: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)), 1);
 
 /// A body without a known length, which never ends.
 struct Chunks(VecDeque<io::Result<&'static str>>);
@@ -69,7 +71,7 @@ fn login(layer: &RateLimitLayer) -> Router {
 
 async fn send(app: &Router, request: &str) -> Response<Body> {
     let (method, path) = request.split_once(' ').expect("a method and a path");
-    let request = Request::builder().method(method).uri(path).body(Body::empty());
+    let request = Request::builder().method(method).uri(path).extension(PEER).body(Body::empty());
     let Ok(response) = app.clone().oneshot(request.expect("a valid request")).await;
     response
 }
@@ -105,10 +107,10 @@ async fn a_dropped_body_is_a_failure_only_if_the_caller_lacks_some_of_it() {
     for (request, frames, failures) in [
         ("GET /200", 0, 1),
         ("GET /200", 1, 0),
-        ("GET /500", 1, 1),
+        ("GET /500", 0, 0),
         ("GET /503", 1, 0),
         ("GET /stream", 1, 1),
-        ("GET /broken", 1, 1),
+        ("GET /broken", 1, 0),
         ("GET /sized", 1, 0),
         ("HEAD /stream", 0, 0),
         ("HEAD /401", 0, 1),
@@ -128,12 +130,15 @@ async fn a_dropped_body_is_a_failure_only_if_the_caller_lacks_some_of_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cancelled_or_panicking_handler_is_a_failure() {
+async fn a_cancelled_handler_is_a_failure_and_a_panic_only_if_500_is_one() {
     let layer = layer();
     let app = login(&layer);
     assert!(tokio::time::timeout(Duration::from_secs(1), send(&app, "GET /slow")).await.is_err());
     assert!(tokio::spawn(async move { send(&app, "GET /panic").await }).await.is_err());
-    assert_eq!(counted(&layer).await, [2, 2]);
+    assert_eq!(counted(&layer).await, [2, 1]);
+    let app = routes().layer(layer.clone().outcome(Outcome::failures([500])));
+    assert!(tokio::spawn(async move { send(&app, "GET /panic").await }).await.is_err());
+    assert_eq!(counted(&layer).await, [3, 2]);
 }
 
 /// As failures, the errors of an outage got the application's users blocked.
@@ -167,7 +172,10 @@ async fn the_error_of_a_service_costs_the_unit_of_errors() {
     let limit = layer.clone().outcome(Outcome::failures([401]).error_unit("errors"));
     let service = tower::Layer::layer(&limit, failing);
     for expected in [Err("down"), Ok(429)] {
-        let result = service.clone().oneshot(Request::default()).await;
+        let result = service
+            .clone()
+            .oneshot(Request::get("/").extension(PEER).body(Body::empty()).unwrap())
+            .await;
         assert_eq!(result.map(|it| it.status().as_u16()), expected);
     }
     assert_eq!(counted(&layer).await, [1, 0]);
@@ -206,7 +214,12 @@ async fn nested_layers_count_a_request_once_and_miss_no_failure() {
         let layer = layer();
         for request in ["GET /200", "GET /401"] {
             let response = send(&nest(layer.clone()), request).await;
-            assert_eq!(response.headers().get_all("ratelimit").iter().count(), 1, "{at}");
+            let lists = response.headers().get_all("ratelimit").iter();
+            assert_eq!(
+                lists.filter(|it| it.to_str().unwrap().contains("\"all\"")).count(),
+                1,
+                "{at}"
+            );
             text(response).await;
         }
         assert_eq!(counted(&layer).await, [2, 1], "{at}");
@@ -292,7 +305,7 @@ async fn denial(configure: fn(RateLimitLayer) -> RateLimitLayer) -> Response<Bod
     let layer = configure(layer_of(vec![Limit::new("all", Rate::per_day(1).into())]));
     let app = routes().layer(layer);
     assert_eq!(send(&app, "GET /200").await.status(), 200);
-    assert_eq!(send(&app, "GET /a/../b").await.status(), 400);
+    assert_eq!(send(&app, "GET /a/..;/b").await.status(), 400);
     send(&app, "GET /200").await
 }
 

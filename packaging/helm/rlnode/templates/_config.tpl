@@ -42,6 +42,7 @@ that needs other volumes, another node name or a newer image gets a name that on
 {{- range (.Values.exact).voters | int | until }}{{ $voters = append $voters (printf "%s-%d" (include "rlnode.voterName" $) .) }}{{ end -}}
 {{- $domain := printf "%s.svc.%s." .Release.Namespace .Values.cluster.domain -}}
 [listen]
+unix_mode = 0o600
 http = {{ include "rlnode.addresses" (list . "http") }}
 {{- /* UDP cannot listen on a wildcard, so the node's name is then the pod's address. */}}
 udp = {{ .Values.listeners.udp | ternary (quote "{node}:7400") "false" }}

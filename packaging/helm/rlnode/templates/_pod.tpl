@@ -7,8 +7,10 @@ metadata:
     {{- include "rlnode.overlay" (list $labels (omit ($chart.Values.podLabels | default dict) "app.kubernetes.io/name")) | nindent 4 }}
   annotations:
     # The checksum leaves out `config` and the rights, so that a change of them replaces no pod.
-    {{- $checksum := dict "checksum/startup-config" (include "rlnode.startupConfig" $chart | sha256sum) }}
-    {{- include "rlnode.overlay" (list $checksum $chart.Values.podAnnotations) | nindent 4 }}
+    {{- $annotations := dict "checksum/startup-config" (include "rlnode.startupConfig" $chart | sha256sum) }}
+    {{- /* The cluster autoscaler would otherwise keep every host that has this emptyDir on its disk. */}}
+    {{- $_ := set $annotations "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes" "state" }}
+    {{- include "rlnode.overlay" (list $annotations $chart.Values.podAnnotations) | nindent 4 }}
 spec:
   {{- include "rlnode.podSpec" . | nindent 2 }}
 {{- end }}

@@ -30,7 +30,9 @@ fuzz_target!(|bytes: &[u8]| {
         Ok(Head::Request(head)) => {
             let trusted_proxies = TrustedProxies::new(["::/8".parse().expect("a network")]);
             let reader = RequestReader { trusted_proxies, ..RequestReader::default() };
-            head.with_request(|request| assert!(!reader.read(request).endpoints.is_empty()));
+            head.with_request(&reader.trusted_proxies, |request| {
+                assert!(!reader.read(request).endpoints.is_empty())
+            });
         }
         Ok(Head::Response(head)) => _ = (head.status(), head.body_bytes()),
         Ok(Head::Other) | Err(_) => {}

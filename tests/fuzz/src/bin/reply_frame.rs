@@ -48,7 +48,7 @@ fn check_reply(bytes: &[u8], reply: &ReplyFrame<'_>) {
     let mut written = Vec::new();
     let reserves = answers.iter().flatten().filter_map(DecodedAnswer::reservation).count();
     let mut writer = ReplyWriter::bounded(&mut written, reply.id, answers.len(), FRAME_BYTES_MAX)
-        .with_reserves(reserves);
+        .with_extra_bytes(reserves * wire::RESERVATION_BYTES_MAX);
     for (answer, decided) in answers.iter().zip(decided) {
         let answer = answer.as_ref().ok();
         let settled = answer.and_then(DecodedAnswer::settled);

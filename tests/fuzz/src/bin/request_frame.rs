@@ -17,6 +17,7 @@ fuzz_target!(|bytes: &[u8]| {
     assert_eq!(frame.checks().count(), frame.len());
     frame.records().for_each(check_reservation_call);
     frame.records().for_each(|record| check_gateway_call(record, &frame));
+    frame.records().for_each(|record| check_middleware_call(record, &frame));
 
     let checks: Vec<DecodedCheck<'_>> = frame.checks().flatten().collect();
     let mut written = Vec::new();
@@ -59,6 +60,13 @@ fn check_reservation_call(record: RequestRecord<'_>) {
     let record = frame.records().next().expect("the frame has a record");
     let again = record.decode_reservation_call().expect("a valid call was written");
     assert_eq!(format!("{again:?}"), format!("{call:?}"));
+}
+
+/// The node must be able to read whatever it decodes.
+fn check_middleware_call(record: RequestRecord<'_>, frame: &RequestFrame<'_>) {
+    let Ok(request) = record.decode_middleware_call(frame) else { return };
+    let reader = wire::forwarded::RequestReader::default();
+    assert!(!reader.read_middleware(&request).endpoints.is_empty());
 }
 
 fn check_gateway_call(record: RequestRecord<'_>, frame: &RequestFrame<'_>) {

@@ -13,11 +13,11 @@ use crate::clients::proxy::{
     Proxy, assert_large_cost_passes, assert_limits, assert_outage, config, replaced,
 };
 use crate::clients::site::{
-    NO_HEADER, PER_HOST, RIGHT_PASSWORD, WRONG_PASSWORD, assert_example,
-    assert_hanging_up_gains_nothing, assert_limits_by_host, assert_no_refusal_is_stored,
-    assert_site_is_unchanged, assert_stall_is_brief, example,
+    NO_HEADER, PER_HOST, RIGHT_PASSWORD, WRONG_PASSWORD, assert_hanging_up_gains_nothing,
+    assert_limits_by_host, assert_no_refusal_is_stored, assert_only_a_body_counts,
+    assert_site_is_unchanged, assert_stall_is_brief,
 };
-use crate::clients::{Application, free_port, hostile, proxies};
+use crate::clients::{Application, free_port, policy, proxies};
 
 pub(super) const CLOSED: (&str, &str) = ("failure_mode_allow: true", "failure_mode_allow: false");
 pub(super) const ROUTER: &str = "          - name: envoy.filters.http.router\n";
@@ -105,19 +105,6 @@ fn each_failure_mode_limits_and_outlasts_the_node() {
 
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
-fn hostile_requests_get_their_verdicts_with_and_without_normalisation() {
-    // Envoy resolves the first path to `/login`, and refuses the other two itself.
-    let refusals = [("/..;/", 429), ("Connection: X-Forwarded-For", 400), ("Upgrade: \u{ff}", 403)];
-    let upgrades = format!("{MANAGER}          upgrade_configs: [{{ upgrade_type: websocket }}]\n");
-    let upgrades = (MANAGER, &*upgrades);
-    for edits in [&[upgrades][..], &[upgrades, AS_SENT]] {
-        let Some((proxy, node, application)) = start_all(&hostile::config(), edits) else { return };
-        hostile::assert_verdicts_except(&proxy, &application, &node, "envoy", &refusals);
-    }
-}
-
-#[test]
-#[ignore = "needs real clients: scripts/clients"]
 fn a_path_counts_as_the_application_receives_it() {
     let config = Config::new("[[limit]]\nname = 'a'\nendpoint = '/a/b'\nrate = '99/d'\n");
     let Some((proxy, _node, application)) = start_all(&config, &[]) else { return };
@@ -133,7 +120,7 @@ fn a_path_counts_as_the_application_receives_it() {
 
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
-fn every_host_and_key_is_limited_and_the_log_names_the_limit() {
+fn the_log_names_the_limit() {
     let log = MANAGER.to_owned()
         + r#"          access_log:
           - name: log
@@ -144,7 +131,6 @@ fn every_host_and_key_is_limited_and_the_log_names_the_limit() {
     let Some((proxy, ..)) = &start_all(&Config::new(PER_HOST), &[(MANAGER, &log)]) else { return };
     assert_limits_by_host(proxy);
     assert!(proxy.log.wait_for("rlnode:per-host", PATIENCE), "{}", proxy.log.text());
-    assert_example(&start_all(&example(), &[]).unwrap().0);
 }
 
 #[test]
@@ -207,22 +193,7 @@ fn envoys_own_401_counts_only_after_the_filter() {
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn only_the_bytes_of_a_body_count() {
-    let config = Config::new(
-        "[[limit]]\nname = 'a'\nrate = '1/d'\nburst = 50001\ncount = { bytes = true }\n",
-    );
-    let Some((proxy, ..)) = &start_all(&config, &[]) else { return };
-    for (method, status) in [("HEAD", 200), ("GET", 304), ("GET", 200)] {
-        let mut caller = TcpStream::connect(proxy.address).expect("it listens");
-        let request = format!(
-            "{method} / HTTP/1.1\r\nHost: a\r\nAnswer-Status: {status}\r\nAnswer-Bytes: 50000\r\n\
-             Answer-Header: Connection: close\r\nConnection: close\r\n\r\n"
-        );
-        caller.write_all(request.as_bytes()).expect("it is sent");
-        let mut response = String::new();
-        caller.read_to_string(&mut response).expect("an answer");
-        assert!(response.starts_with(&format!("HTTP/1.1 {status}")), "{method}: {response}");
-    }
-    assert_eq!([(); 2].map(|()| get(proxy, &[("Answer-Bytes", "1")]).status), [200, 429]);
+    assert_only_a_body_counts(|config| start_all(config, &[]));
 }
 
 #[test]
@@ -344,5 +315,15 @@ fn callers_count_apart_behind_proxies() {
         let hops = [(MANAGER, &*(chain.lines("yaml", "envoy") + MANAGER))];
         let Some((proxy, ..)) = &start_all(&proxies::config(""), &hops) else { return };
         chain.assert_relayed_callers_count_apart(proxy);
+    }
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn the_policy_holds_with_and_without_normalisation() {
+    let upgrades = format!("{MANAGER}          upgrade_configs: [{{ upgrade_type: websocket }}]\n");
+    let upgrades = (MANAGER, &*upgrades);
+    for edits in [&[upgrades][..], &[upgrades, AS_SENT]] {
+        policy::verify(&policy::gateways::ENVOY, |node, to| start(node, to, edits));
     }
 }

@@ -4,7 +4,6 @@ use testkit::Config;
 
 use super::ISTIO;
 use super::forwarded::{ROUTER, password_filter, start_all};
-use crate::clients::grpc_failures;
 use crate::clients::proxy::Proxy;
 use crate::clients::site::WRONG_PASSWORD;
 
@@ -21,13 +20,6 @@ fn guesses_as_grpc(proxy: &Proxy) -> usize {
     let responses = [(); 4].map(|()| proxy.connection().request("POST", "/", &headers, b""));
     assert!(responses.iter().all(|it| it.header("grpc-status").is_some()), "{responses:?}");
     responses.iter().filter(|it| it.header("Retry-After").is_none()).count()
-}
-
-#[test]
-#[ignore = "needs real clients: scripts/clients"]
-fn a_failure_of_grpc_counts() {
-    let Some((proxy, ..)) = &start_all(&grpc_failures::config(), &[]) else { return };
-    grpc_failures::assert_failures_count(proxy);
 }
 
 /// A guesser used to turn each 401 into an uncounted 200 with a content type.

@@ -2,7 +2,7 @@
 
 use std::fs::Permissions;
 use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt;
 
 use testkit::time::PATIENCE;
@@ -10,8 +10,8 @@ use testkit::{Config, Fixture, Response, Stopwatch, wait_until};
 
 use super::spoe::{FIRST_RULE, LAST_RULE, PAGE, start, start_all};
 use crate::clients::proxy::{Proxy, block, installed, replaced};
-use crate::clients::site::{RIGHT_PASSWORD, WRONG_PASSWORD};
-use crate::clients::{Application, grpc_failures, hostile, proxies};
+use crate::clients::site::{RIGHT_PASSWORD, WRONG_PASSWORD, assert_only_a_body_counts};
+use crate::clients::{Application, policy, proxies};
 
 const FAILURES: &str = "[[limit]]\nname = 'failures'\nrate = '2/h'\ncount = { status = [401] }\n";
 const FAILING: (&str, &str) = ("Answer-Status", "401");
@@ -19,13 +19,6 @@ const FAILING: (&str, &str) = ("Answer-Status", "401");
 #[track_caller]
 fn get(proxy: &Proxy, headers: &[(&str, &str)]) -> Response {
     proxy.connection().request("GET", "/", headers, b"")
-}
-
-#[test]
-#[ignore = "needs real clients: scripts/clients"]
-fn hostile_requests_get_their_verdicts() {
-    let Some((proxy, node, application)) = start_all(&hostile::config(), &[]) else { return };
-    hostile::assert_verdicts(&proxy, &application, &node, "spoe");
 }
 
 #[test]
@@ -42,28 +35,6 @@ fn every_refusal_holds_without_the_optional_lines() {
         assert_eq!(["/a", "/b"].map(status), [200; 2]);
         assert_eq!(["/a", "/b", "/c/..;/a"].map(status), refusals);
         assert_eq!(application.take_request_count(), 2);
-    }
-}
-
-#[test]
-#[ignore = "needs real clients: scripts/clients"]
-fn the_file_selects_the_headers_and_those_of_the_application_stay() {
-    let config = Config::of_rate("9/d").top("headers = ['x-ratelimit', 'ratelimit-06']");
-    let Some((proxy, ..)) = &start_all(&config, &[]) else { return };
-    let names = [
-        "X-RateLimit-Limit",
-        "X-RateLimit-Remaining",
-        "RateLimit-Limit",
-        "RateLimit-Remaining",
-        "RateLimit",
-    ];
-    for (own, expected) in [
-        ("Upstream-RateLimit: 2", ["9", "8", "9", "8", "none"]),
-        ("X-RateLimit-Remaining: 2", ["none", "2", "9", "7", "none"]),
-        ("RateLimit: own", ["9", "6", "none", "none", "own"]),
-    ] {
-        let response = get(proxy, &[("Answer-Header", own)]);
-        assert_eq!(names.map(|name| response.header(name).unwrap_or("none")), expected, "{own}");
     }
 }
 
@@ -133,13 +104,6 @@ fn a_failure_counts_although_the_site_replaces_the_response() {
 
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
-fn a_failure_of_grpc_counts() {
-    let Some((proxy, ..)) = &start_all(&grpc_failures::config(), &[]) else { return };
-    grpc_failures::assert_failures_count(proxy);
-}
-
-#[test]
-#[ignore = "needs real clients: scripts/clients"]
 fn haproxys_own_401_counts_and_a_denied_caller_learns_nothing() {
     let rules = block(PAGE, "haproxy", "auth").to_owned() + LAST_RULE;
     let users = "userlist staff\n    user ann insecure-password secret\ndefaults\n";
@@ -147,27 +111,6 @@ fn haproxys_own_401_counts_and_a_denied_caller_learns_nothing() {
     let Some((proxy, ..)) = &start_all(&Config::new(FAILURES), &edits) else { return };
     let round = || [RIGHT_PASSWORD, WRONG_PASSWORD].map(|it| get(proxy, &[it]).status);
     assert_eq!([round(), round(), round()], [[200, 401], [200, 401], [429, 429]]);
-}
-
-#[test]
-#[ignore = "needs real clients: scripts/clients"]
-fn only_the_bytes_of_a_body_count() {
-    let config = Config::new(
-        "[[limit]]\nname = 'a'\nrate = '1/d'\nburst = 50001\ncount = { bytes = true }\n",
-    );
-    let Some((proxy, ..)) = &start_all(&config, &[]) else { return };
-    for (method, status) in [("HEAD", 200), ("GET", 304), ("GET", 200)] {
-        let mut caller = TcpStream::connect(proxy.address).expect("it listens");
-        let request = format!(
-            "{method} / HTTP/1.0\r\nHost: a\r\nAnswer-Status: {status}\r\nAnswer-Bytes: 50000\r\n\
-             Answer-Header: Connection: close\r\n\r\n"
-        );
-        caller.write_all(request.as_bytes()).expect("it is sent");
-        let mut response = String::new();
-        caller.read_to_string(&mut response).expect("an answer");
-        assert!(response.starts_with(&format!("HTTP/1.1 {status}")), "{method}: {response}");
-    }
-    assert_eq!([(); 2].map(|()| get(proxy, &[("Answer-Bytes", "1")]).status), [200, 429]);
 }
 
 #[test]
@@ -236,10 +179,14 @@ fn callers_count_apart_behind_proxies() {
 
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
-fn the_nodes_list_reads_entries_with_a_port() {
-    for chain in proxies::CHAINS {
-        let listing = proxies::config(&chain.lines("toml", "node"));
-        let Some((proxy, ..)) = &start_all(&listing, &[]) else { return };
-        chain.assert_ports_gain_nothing(proxy);
-    }
+fn the_policy_holds() {
+    policy::verify(&policy::gateways::HAPROXY, |node, application| {
+        Some(start(&installed("haproxy")?, node.address("spoe"), application, &[]))
+    });
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn only_the_bytes_of_a_body_count() {
+    assert_only_a_body_counts(|config| start_all(config, &[]));
 }

@@ -2,7 +2,6 @@
 
 mod forwarded;
 mod http2;
-mod lua;
 mod site;
 mod spoe;
 mod tier;

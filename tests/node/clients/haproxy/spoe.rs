@@ -19,9 +19,7 @@ use crate::clients::flood::{LIMIT, assert_flood_is_limited, await_turn, flood_du
 use crate::clients::proxy::{
     Proxy, assert_limits, assert_outage, block, config, installed, replaced,
 };
-use crate::clients::site::{
-    PER_HOST, assert_no_refusal_is_stored, assert_repeated_key_gains_nothing, assert_stall_is_brief,
-};
+use crate::clients::site::{PER_HOST, assert_no_refusal_is_stored, assert_stall_is_brief};
 use crate::clients::{Application, free_port, local_mode};
 
 pub(super) const PAGE: &str = include_str!("../../../../docs/connect/recipes/haproxy.md");
@@ -311,14 +309,6 @@ fn a_stopping_process_still_asks_the_node() {
     wait_until("it stops listening", PATIENCE, || HttpConnection::tcp(proxy.address).is_err());
     connection.send(b"Host: shop\r\n\r\n").expect("it is sent");
     assert_eq!(connection.receive().expect("an answer").status, 429);
-}
-
-#[test]
-#[ignore = "needs real clients: scripts/clients"]
-fn a_repeated_key_gains_nothing() {
-    let file = "[request]\nkey = 'header:X-Api-Key'\n[[limit]]\nname = 'a'\npresent = 'key'\nrate = '2/h'\n";
-    let Some((proxy, _node, application)) = start_all(&Config::new(file), &[]) else { return };
-    assert_repeated_key_gains_nothing(&proxy, &application, "X-Api-Key");
 }
 
 #[test]

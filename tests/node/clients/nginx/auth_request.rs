@@ -4,9 +4,8 @@ use testkit::time::PATIENCE;
 use testkit::{Config, HttpConnection, Node};
 
 use super::{
-    ONE_WORKER, PROXYING, access_log, assert_logs, assert_no_key_bypasses_the_limit,
-    assert_spellings_share_a_limit, assert_stock_site_is_unchanged, command, conf, login_limit,
-    program, start, upstream, with_first_key,
+    ONE_WORKER, PROXYING, access_log, assert_logs, assert_stock_site_is_unchanged, command, conf,
+    program, start, upstream,
 };
 use crate::clients::flood::assert_flood_is_limited;
 use crate::clients::proxy::{
@@ -14,16 +13,15 @@ use crate::clients::proxy::{
     distant_cluster, fixture, replaced,
 };
 use crate::clients::site::{
-    OVERVIEW, PER_HOST, assert_example, assert_limits_by_host, assert_local_limit,
-    assert_open_while_starting, assert_repeated_key_gains_nothing, assert_stall_is_brief,
-    example_with_gateway_key,
+    assert_local_limit, assert_no_refusal_is_stored, assert_open_while_starting,
+    assert_open_without_a_verdict, assert_stall_is_brief,
 };
-use crate::clients::{Application, free_port, local_mode};
-use crate::limits::odd_paths::{LOGIN_LIMIT, ODD};
+use crate::clients::{Application, free_port, local_mode, policy};
 
 const PAGE: &str = include_str!("../../../../docs/connect/recipes/nginx.md");
 const NODE: &str = "127.0.0.1:7480";
-const KEY: &str = "set $rlnode_key $http_x_api_key;";
+const TWO_PER_API_KEY: &str =
+    "[request]\nkey = 'header:X-Api-Key'\n[[limit]]\nname = 'a'\nmissing = 'deny'\nrate = '2/h'\n";
 
 /// The recipe's check in front of `site`, whose `listen` is `listen PORT;`. `lines` join the new server.
 fn in_front_of(site: &str, node: &str, lines: &str, edits: &[(&str, &str)]) -> String {
@@ -96,12 +94,29 @@ fn the_site_answers_as_before_and_each_request_counts_once() {
 
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
-fn no_spelling_of_a_path_escapes_its_limit() {
-    let Some(program) = program() else { return };
-    let (node, application) = (Node::start(&Config::new(LOGIN_LIMIT)), Application::start());
-    let proxy = start(&program, &recipe(&node.http().to_string(), &application, "", &[]));
-    let statuses = || ODD.map(|path| proxy.connection().get(path).status);
-    assert_eq!([statuses(), statuses()], [[200; 4], [429; 4]]);
+fn the_policy_holds() {
+    policy::verify(&policy::gateways::AUTH_REQUEST, |node, application| {
+        let lines = "underscores_in_headers on;";
+        Some(start(&program()?, &recipe(&node.http().to_string(), application, lines, &[])))
+    });
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn only_a_node_without_a_verdict_leads_to_the_failure_mode() {
+    assert_open_without_a_verdict(|node, application| {
+        Some(start(&program()?, &recipe(&node.to_string(), application, "", &[])))
+    });
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn no_cache_may_store_a_refusal() {
+    let Some((proxy, node, _application)) = run(&config(), "set $rlnode_silent closed;", &[])
+    else {
+        return;
+    };
+    assert_no_refusal_is_stored(&proxy, node, 503);
 }
 
 #[test]
@@ -147,19 +162,65 @@ fn nginx_s_own_403_is_no_denial() {
 
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
-fn every_host_key_and_spelling_is_limited() {
-    let Some((proxy, _node, _application)) = run(&Config::new(PER_HOST), "", &[]) else { return };
-    assert_limits_by_host(&proxy);
+fn the_site_s_values_beat_the_file_s() {
+    let lines = "set $rlnode_key $http_x_user; location /shop { set $rlnode_cost $arg_cost; \
+                 set $rlnode_endpoint orders; proxy_pass http://application; }";
+    let limits = format!("{TWO_PER_API_KEY}endpoint = 'orders'\n");
+    let Some((proxy, _node, _application)) = run(&Config::new(&limits), lines, &[]) else { return };
+    let status = |caller: u8, user: &str, target: &str| {
+        let connection = HttpConnection::tcp_from([127, 0, 0, caller].into(), proxy.address);
+        let headers = [("X-User", user), ("X-Api-Key", "shared")];
+        connection.expect("it listens").request("GET", target, &headers, b"").status
+    };
+    // Callers whose key is empty count by their address.
+    let long = "t".repeat(1_100);
+    for (caller, user) in
+        [(1, "ann"), (1, "\u{e9}"), (1, &long), (1, "127.0.0.1"), (1, ""), (2, "")]
+    {
+        let statuses = [(); 3].map(|()| status(caller, user, "/shop"));
+        assert_eq!(statuses, [200, 200, 429], "{user}: {}", proxy.log.text());
+    }
+    let targets = ["/shop?cost=x", "/shop?cost=2", "/shop", "/"];
+    assert_eq!(targets.map(|target| status(1, "bob", target)), [400, 200, 429, 200]);
+}
 
-    let (proxy, _node, _application) = run(&example_with_gateway_key(), KEY, &[]).unwrap();
-    assert_example(&proxy);
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn no_header_of_the_caller_misleads_the_node() {
+    let config = Config::new(TWO_PER_API_KEY);
+    let Some((proxy, _node, _application)) = run(&config, "recursive_error_pages on;", &[]) else {
+        return;
+    };
+    let status = |more: &[(&str, &str)]| {
+        let headers = [&[("X-Api-Key", "ann")], more].concat();
+        proxy.connection().request("POST", "/", &headers, b"body").status
+    };
+    assert_eq!([(); 3].map(|()| status(&[])), [200, 200, 429]);
+    for header in [
+        ("Rlnode-Key", "other"),
+        ("Rlnode-Cost", "0"),
+        ("Rlnode-Token", "wrong"),
+        ("Authorization", "Bearer wrong"),
+        ("Origin", "https://other.example"),
+        ("Connection", "X-Api-Key"),
+        ("X-Forwarded-Method", "GET"),
+        ("X-Forwarded-Uri", "/"),
+        ("X-Forwarded-Host", "other"),
+    ] {
+        assert_eq!(status(&[header]), 429, "{header:?}");
+    }
+    // nginx accepts control characters in a header, unlike the node.
+    assert_eq!(status(&[("X-Note", "a\u{1}")]), 400);
+    assert_eq!(status(&[("X-Note", "a"); 200]), 431);
+}
 
-    let (proxy, _node, _application) = run(&Config::of_rate("2/h"), KEY, &[]).unwrap();
-    assert_no_key_bypasses_the_limit(&proxy);
-
-    let accepting = [("if ($request_uri", "# ")];
-    let (proxy, _node, _application) = run(&login_limit(), "", &accepting).unwrap();
-    assert_spellings_share_a_limit(&proxy);
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn denials_keep_the_connection_to_the_node() {
+    let Some((proxy, node, _application)) = run(&config(), "", &[ONE_WORKER]) else { return };
+    assert_eq!(proxy.flood(100).0, [5, 95, 0]);
+    let accepted = node.metrics().sum("rlnode_connections_accepted_total", &[("door", "http")]);
+    assert!(accepted < 20, "{accepted}");
 }
 
 #[test]
@@ -206,17 +267,6 @@ fn nginx_asks_over_tls_and_a_refused_token_causes_no_outage() {
     assert_eq!(start(&token).flood(110).0, [100, 10, 0]);
     assert_eq!(start("wrong").flood(1).0, [1, 0, 0]);
     assert!(node.log().wait_for("no caller with this token", PATIENCE));
-}
-
-#[test]
-#[ignore = "needs real clients: scripts/clients"]
-fn a_repeated_key_gains_nothing() {
-    let Some(program) = program() else { return };
-    let handler = "proxy_pass http://inner_site;";
-    let edits = [(handler, &*with_first_key(&program, handler))];
-    let lines = block(OVERVIEW, "nginx", "example");
-    let (proxy, _node, application) = run(&Config::of_rate("2/h"), lines, &edits).unwrap();
-    assert_repeated_key_gains_nothing(&proxy, &application, "X-Api-Key");
 }
 
 #[test]

@@ -24,11 +24,8 @@ use testkit::time::PATIENCE;
 use testkit::{Config, Node};
 
 use super::proxy::{LUA, Proxy, block, gateway_root, installed, replaced};
-use super::site::{
-    NO_HEADER, OVERVIEW, RIGHT_PASSWORD, Visit, WRONG_PASSWORD, assert_site_is_unchanged,
-};
+use super::site::{NO_HEADER, RIGHT_PASSWORD, Visit, WRONG_PASSWORD, assert_site_is_unchanged};
 use super::{Application, free_port};
-use crate::limits::paths::LOGIN;
 
 const STOCK_FILE: &str = "etc/nginx/nginx.conf";
 const STOCK_SITE: &str = "etc/nginx/sites-available/default";
@@ -204,49 +201,9 @@ fn assert_stock_site_is_unchanged_in(
     assert_site_is_unchanged([&plain, &limited], &application, (node, label), &VISITS);
 }
 
-/// Asserts that every key is limited to two requests, even a missing one. The key is `X-Api-Key`.
-#[track_caller]
-fn assert_no_key_bypasses_the_limit(proxy: &Proxy) {
-    let statuses = |headers: &[(&str, &str)]| {
-        [(); 3].map(|()| proxy.connection().request("GET", "/", headers, b"").status)
-    };
-    let long = "t".repeat(1_100);
-    for key in ["alice", "\u{e9}", &long, &format!("{long}x")] {
-        assert_eq!(statuses(&[("X-Api-Key", key)]), [200, 200, 429], "{key}: {}", proxy.log.text());
-    }
-    assert_eq!(statuses(&[]), [200, 200, 429]);
-    assert_eq!(statuses(&[("X-Api-Key", "")]), [429; 3], "an empty key counts as a missing one");
-    // nginx accepts control characters in a header, unlike other servers.
-    assert_eq!(statuses(&[("X-Api-Key", "a\u{1}")])[2], 429);
-}
-
-/// `handler` with the line that the manual adds against a repeated key, if this nginx needs it.
-fn with_first_key(program: &Path, handler: &str) -> String {
-    let line = if minor_version(program) < 23 { block(OVERVIEW, "nginx", "first-key") } else { "" };
-    format!("{line}{handler}")
-}
-
 fn minor_version(program: &Path) -> u32 {
     let mut command = Command::new(program);
     command.arg("-v");
     let version = testkit::process::finish(command).stderr;
     version.split('.').nth(1).and_then(|it| it.parse().ok()).expect(&version)
-}
-
-fn login_limit() -> Config {
-    Config::new("[[limit]]\nname = \"login\"\nendpoint = \"GET /login\"\nrate = \"10/h\"\n")
-}
-
-/// Asserts that [`login_limit`] counts every spelling. The gateway must not refuse any of them.
-#[track_caller]
-fn assert_spellings_share_a_limit(proxy: &Proxy) {
-    let mut connection = proxy.connection();
-    for (path, left) in LOGIN.into_iter().zip((0..10).rev()) {
-        let response = connection.get(path);
-        let found = (response.status, response.number("X-RateLimit-Remaining"));
-        assert_eq!(found, (200, left), "{path}");
-    }
-    for path in LOGIN.into_iter().chain(["http://localhost/login?x"]) {
-        assert_eq!(connection.get(path).status, 429, "{path}");
-    }
 }

@@ -221,19 +221,6 @@ fn only_the_statuses_that_count_are_reported() {
 
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
-fn bytes_count_with_any_status_beside_a_limit_on_statuses() {
-    let limits = "[[limit]]\nname = 'a'\nrate = '9/h'\ncount.status = 401\n\
-                  [[limit]]\nname = 'b'\nrate = '1/h'\ncount.bytes = true\n";
-    let Some((proxy, _node, _application)) = Module.run(&Config::new(limits), "", &[ONE_WORKER])
-    else {
-        return;
-    };
-    let mut connection = proxy.connection();
-    assert_eq!([(); 2].map(|()| connection.request("GET", "/", &[], b"").status), [200, 429]);
-}
-
-#[test]
-#[ignore = "needs real clients: scripts/clients"]
 fn a_withheld_body_does_not_put_off_the_bytes() {
     // The page has 14 bytes.
     let config = Config::new("[[limit]]\nname = 'a'\nrate = '20/day'\ncount = { bytes = true }\n");

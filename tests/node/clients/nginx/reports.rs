@@ -10,7 +10,6 @@ use testkit::{Config, wait_until};
 
 use super::ONE_WORKER;
 use super::recipe::Recipe;
-use crate::clients::grpc_failures;
 use crate::clients::site::{RIGHT_PASSWORD, WRONG_PASSWORD};
 
 const SITE: &str = "
@@ -53,13 +52,6 @@ pub(super) fn assert_failures_count_once(recipe: Recipe, lines: &str, paths: &[&
             statuses(&format!("{path}?key={path}"), &[WRONG_PASSWORD, ("Answer-Status", "401")]);
         assert_eq!(found, [401, 401, 401, 429], "{path}: {}", proxy.log.text());
     }
-}
-
-pub(super) fn a_failure_of_grpc_counts(recipe: Recipe) {
-    let Some((proxy, ..)) = &recipe.run(&grpc_failures::config(), "", &[ONE_WORKER]) else {
-        return;
-    };
-    grpc_failures::assert_failures_count(proxy);
 }
 
 pub(super) fn a_withheld_body_does_not_put_off_the_report(recipe: Recipe) {

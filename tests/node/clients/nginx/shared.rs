@@ -18,10 +18,10 @@ use crate::clients::proxy::{
     assert_large_cost_passes, assert_limits, assert_outage, config, distant_cluster, installed,
 };
 use crate::clients::site::{
-    PER_HOST, assert_example, assert_limits_by_host, assert_local_limit,
-    assert_no_refusal_is_stored, assert_open_while_starting, assert_stall_is_brief, example,
+    assert_local_limit, assert_no_refusal_is_stored, assert_open_while_starting,
+    assert_stall_is_brief,
 };
-use crate::clients::{Application, hostile};
+use crate::clients::{Application, policy};
 
 const TWO_PER_API_KEY: &str =
     "[request]\nkey = 'header:X-Api-Key'\n[[limit]]\nname = 'a'\npresent = 'key'\nrate = '2/h'\n";
@@ -85,18 +85,6 @@ pub(super) fn the_site_answers_as_before_and_each_request_counts_once(recipe: Re
     assert_stock_site_is_unchanged_in(&program, "stream", |node, site| {
         recipe.conf(&node.stream_path(), site, &[])
     });
-}
-
-pub(super) fn the_complete_example_limits_by_key_and_address(recipe: Recipe) {
-    let Some((proxy, _node, _application)) = recipe.run(&example(), "", &[]) else { return };
-    assert_example(&proxy);
-}
-
-pub(super) fn every_host_is_limited(recipe: Recipe) {
-    let Some((proxy, _node, _application)) = recipe.run(&Config::new(PER_HOST), "", &[]) else {
-        return;
-    };
-    assert_limits_by_host(&proxy);
 }
 
 pub(super) fn only_an_exempt_location_skips_the_check(recipe: Recipe) {
@@ -216,11 +204,6 @@ pub(super) fn a_flood_stays_limited_through_a_restart_a_freeze_and_a_kill(recipe
     });
 }
 
-pub(super) fn hostile_requests_get_their_verdicts(recipe: Recipe) {
-    let Some((proxy, node, application)) = recipe.run(&hostile::config(), "", &[]) else { return };
-    hostile::assert_verdicts(&proxy, &application, &node, "stream");
-}
-
 pub(super) fn a_key_counts_behind_many_lines_and_large_cookies(recipe: Recipe) {
     let Some(curl) = installed("curl") else { return };
     for (listen, version) in [("PORT;", "--http1.1"), ("PORT http2;", "--http2-prior-knowledge")] {
@@ -262,27 +245,6 @@ pub(super) fn no_size_of_request_reaches_the_failure_mode(recipe: Recipe) {
         connections.into_iter().map(|mut it| it.receive().expect("an answer").status).collect();
     statuses.dedup();
     assert_eq!(statuses, [429, 431], "{}", proxy.log.text());
-}
-
-pub(super) fn the_application_s_own_headers_displace_their_family(recipe: Recipe) {
-    let Some((proxy, _node, _application)) = recipe.run(&config(), "", &[]) else { return };
-    let limit_headers = |own: &str| {
-        let response = proxy.connection().request("GET", "/", &[("Answer-Header", own)], b"");
-        let (name, value) = own.split_once(": ").expect("a header");
-        assert_eq!(response.header(name), Some(value));
-        let names = response.headers.iter().map(|(name, _)| name.to_lowercase());
-        let mut names: Vec<_> = names.filter(|name| name.contains("ratelimit")).collect();
-        names.sort();
-        names.join(" ")
-    };
-    assert_eq!(
-        limit_headers("x-ratelimit-remaining: 2"),
-        "ratelimit ratelimit-policy x-ratelimit-remaining"
-    );
-    assert_eq!(
-        limit_headers("ratelimit: own"),
-        "ratelimit x-ratelimit-limit x-ratelimit-remaining x-ratelimit-reset"
-    );
 }
 
 pub(super) fn a_queued_request_waits_for_its_turn(recipe: Recipe) {
@@ -354,4 +316,17 @@ pub(super) fn the_node_warns_of_an_added_address(recipe: Recipe) {
     let Some((proxy, node, _application)) = recipe.run(&config(), &lines, &[]) else { return };
     assert_eq!(proxy.connection().get("/").status, 200);
     assert!(node.log().wait_for("ignores the `ip` that the gateway adds", PATIENCE));
+}
+
+/// One worker sends its reports and checks in order.
+pub(super) fn the_policy_holds(recipe: Recipe) {
+    use policy::gateways::{LUA, MODULE};
+    policy::verify(
+        if matches!(recipe, Recipe::Lua) { &LUA } else { &MODULE },
+        |node, application| {
+            let lines = "underscores_in_headers on;";
+            let conf = recipe.site(&node.stream_path(), application, lines, &[ONE_WORKER]);
+            Some(start(&recipe.program()?, &conf))
+        },
+    );
 }

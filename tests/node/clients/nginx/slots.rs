@@ -1,5 +1,7 @@
 //! The module under a concurrency limit.
 
+use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream};
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
@@ -57,6 +59,34 @@ fn one_slot_serves_a_connection_s_requests_whoever_answers_them() {
     for (path, status) in [("/", 200), ("/private", 403)].repeat(200) {
         assert_eq!(connection.request("GET", path, &[("X-Api-Key", "ann")], b"").status, status);
     }
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn a_response_without_a_body_frees_its_slot_before_a_mirror_answers() {
+    let Some(program) = Module.program() else { return };
+    let mirror = TcpListener::bind(("127.0.0.1", 0)).expect("a port");
+    let lines = format!(
+        "location = /index.html {{ root .; mirror /copy; }} \
+         location = /copy {{ internal; proxy_pass http://{}; }}",
+        mirror.local_addr().expect("its address")
+    );
+    let node = Node::start(&Config::new("[[limit]]\nname = 'slots'\nconcurrency = 1\n"));
+    let site = Module.site(&node.stream_path(), &Application::start(), &lines, &[ONE_WORKER]);
+    let proxy = super::start(&program, &site);
+    // The callers stay connected, since a hang-up would end their requests.
+    let _callers = [("HEAD", "Accept", "200"), ("GET", "If-None-Match", "304")].map(
+        |(method, header, status)| {
+            let mut caller = TcpStream::connect(proxy.address).expect("it listens");
+            write!(caller, "{method} /index.html HTTP/1.1\r\nHost: a\r\n{header}: *\r\n\r\n")
+                .expect("it is sent");
+            let mut start = [0; 12];
+            caller.read_exact(&mut start).expect("an answer");
+            assert!(start.ends_with(status.as_bytes()), "{}", start.escape_ascii());
+            assert_eq!(proxy.connection().get("/").status, 200, "after {status}");
+            caller
+        },
+    );
 }
 
 #[test]

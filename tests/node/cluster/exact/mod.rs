@@ -5,6 +5,7 @@ mod guessers;
 mod hosts;
 mod logins;
 mod model;
+mod pacing;
 mod renames;
 mod sequences;
 mod soak;

@@ -13,7 +13,7 @@ use super::{LOGINS, VOTERS, ask_leader, await_voters};
 
 fn limit(name: &str) -> String {
     format!(
-        "[[limit]]\nname = '{name}'\nendpoint = '/{name}'\nexact = {}\nrate = '1/day'\n\
+        "[[limit]]\nname = '{name}'\nendpoint = '/{name}'\nexact = {}\nrate = '1/h'\n\
          [[limit.override]]\nkeys = 'alice'\nrate = '1/day'\nburst = 50\n",
         name == "exact"
     )

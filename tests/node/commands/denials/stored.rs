@@ -9,7 +9,7 @@ use testkit::time::PATIENCE;
 use testkit::{Config, Fixture, Fleet, Listener, Node, check, wait_until};
 
 use super::{counts, forward, rows, search, why};
-use crate::daemon::storage::STORAGE;
+use crate::daemon::storage::{STORAGE, copy_folder};
 
 const ROUTES: &str = "[[limit]]\nname = 'routes'\nkey = '{key}:{endpoint}'\nrate = '1/30d'\n";
 
@@ -103,6 +103,19 @@ fn a_damaged_or_foreign_file_is_a_gap_and_no_fault() {
         node.stop();
         gaps_with(&fixture.start(), 1);
     }
+}
+
+#[test]
+fn a_member_that_starts_from_a_copy_does_not_repeat_the_denials_of_the_original() {
+    let fleet = Fleet::with(&["a", "b"], STEADY_CLUSTER, &format!("{STORAGE}{ROUTES}"));
+    let a = fleet.spawn("a").await_ready();
+    deny(&a, "/", "customer");
+    a.stop();
+    copy_folder(&fleet.folder().join("usage-a"), &fleet.folder().join("usage-b"));
+    let nodes = fleet.start();
+    await_connected(&nodes);
+    deny(&nodes[1], "/", "customer");
+    gaps_with(&nodes[0], 2);
 }
 
 /// The list was once called complete after a clean stop.

@@ -8,6 +8,7 @@ package main
 import (
 	"cmp"
 	"fmt"
+	"io"
 	"log"
 	"net/http"
 	"net/netip"
@@ -43,6 +44,10 @@ func main() {
 	client, err := rlnode.New(rlnode.Options{Timeout: timeout})
 	if err != nil {
 		log.Fatal(err)
+	}
+	if os.Getenv("SHOP_MODE") == "policy" {
+		plain := httplimit.NewWith(client, httplimit.Options{})
+		log.Fatal(http.ListenAndServe("127.0.0.1:"+os.Getenv("PORT"), plain(http.HandlerFunc(asAsked))))
 	}
 	limit := httplimit.NewWith(client, httplimit.Options{
 		KeyHeader:      cmp.Or(os.Getenv("SHOP_KEY_HEADER"), "X-Api-Key"),
@@ -117,6 +122,22 @@ func loginRoutes(limit func(http.Handler) http.Handler) http.Handler {
 	})
 	mux.Handle("/", routes(limit))
 	return mux
+}
+
+// asAsked is the application of tests/node/clients/policy.
+func asAsked(w http.ResponseWriter, r *http.Request) {
+	_, _ = io.Copy(io.Discard, r.Body)
+	for _, line := range r.Header.Values("Answer-Header") {
+		name, value, _ := strings.Cut(line, ":")
+		w.Header().Add(name, strings.TrimSpace(value))
+	}
+	status, _ := strconv.Atoi(r.Header.Get("Answer-Status"))
+	w.WriteHeader(cmp.Or(status, http.StatusOK))
+	body := "application"
+	if size, err := strconv.Atoi(r.Header.Get("Answer-Bytes")); err == nil {
+		body = strings.Repeat("x", size)
+	}
+	fmt.Fprint(w, body)
 }
 
 func slowDown(w http.ResponseWriter, _ *http.Request, _ rlnode.Answer) {

@@ -22,6 +22,7 @@ impl ClusterNode {
             && !self.lifecycle.is_leaving()
         {
             let is_stable = replication.is_stable(cx, members);
+            self.limits.note_lacking_peers(cx, members);
             merges.fetches.review(members, &self.limits);
             merges.review(cx, members, &mut replication.vectors, is_stable);
             self.repairs.collect(cx, members);

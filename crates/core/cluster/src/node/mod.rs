@@ -12,7 +12,7 @@ mod transitions;
 use std::sync::Arc;
 
 use compact::CompactSort;
-use limiter::internals::{BlockedKey, BucketId, Conditions, Members};
+use limiter::internals::{BlockedKey, BucketId, Conditions, Members, SampledLimits};
 use limiter::{Limiter, Operated, Operation, OperationError};
 use wire::peer::write_forget;
 
@@ -37,6 +37,7 @@ use crate::repair::merge::{Merges, RepairQueues};
 use crate::repair::retention::TailRetention;
 use crate::repair::stored::StoredUsage;
 use crate::status::{Counts, PeerState, PeerStatus, Status};
+use crate::usage::advice::AdvisoryFlushes;
 use crate::usage::flush::{FlushSchedule, collect_urgent};
 use crate::usage::replication::Replication;
 use crate::usage::sampling::Sampling;
@@ -56,6 +57,7 @@ pub(crate) struct ClusterNode {
     handshakes: Handshakes,
     pub(crate) replication: Replication,
     flushes: FlushSchedule,
+    advice: AdvisoryFlushes,
     sampling: Sampling,
     retention: TailRetention,
     merges: Merges,
@@ -99,6 +101,7 @@ impl ClusterNode {
             handshakes: Handshakes::default(),
             replication: Replication::default(),
             flushes: FlushSchedule::new(&mut cx),
+            advice: AdvisoryFlushes::default(),
             sampling: Sampling::new(now_ns),
             retention: TailRetention::new(&cx),
             merges: Merges::default(),
@@ -210,6 +213,7 @@ impl ClusterNode {
             self.ledgers.poll(cx, members, &replication.vectors, is_stable);
         }
         replication.sender.poll(cx, members);
+        self.advice.poll(cx, members, replication, self.sampling.limits() != SampledLimits::NONE);
         self.flushes.poll(cx, members, replication);
     }
 
@@ -234,6 +238,7 @@ impl ClusterNode {
         let Self { cx, members, .. } = self;
         let deadlines = [
             self.handshakes.due_ns(),
+            self.advice.due_ns(),
             self.detector().due_ns(),
             self.joining.due_ns(cx),
             // After that time the node waits for merges, whose frames cause a poll.

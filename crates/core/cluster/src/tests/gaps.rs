@@ -280,3 +280,24 @@ fn blocks_that_a_peer_sends_back_displace_no_longer_one() {
         assert!(!net.status("a").has_gap);
     }
 }
+
+#[test]
+fn a_reset_at_a_member_that_has_evicted_the_key_reaches_its_peers() {
+    let mut net = Network::new();
+    for (name, bytes) in [("a", SMALL), ("b", LARGE)] {
+        let plan = Plan::compile(vec![Limit::new("l", quotas()[0].clone())], Unmatched::Allow);
+        net.start_within(name, config(name, 2), (plan.unwrap(), bytes));
+    }
+    net.run(2 * SECOND);
+    let keys = Vec::from_iter((0..KEYS).map(|key| key.to_string().into_bytes()));
+    keys.iter().for_each(|key| assert_eq!(net.spend_key("b", key, 2), 2));
+    net.run(SECOND);
+    let evicted = keys.iter().find(|key| net.remaining_key("a", key) == 300).unwrap();
+    assert_eq!(net.remaining_key("b", evicted), 298);
+    net.reset("a", evicted);
+    net.run(SECOND);
+    assert_eq!(net.remaining_key("b", evicted), 300);
+    net.spend_key("b", evicted, 5);
+    net.run(3 * SECOND);
+    assert_eq!(net.remaining_key("b", evicted), 295, "the reset cancels no later usage");
+}

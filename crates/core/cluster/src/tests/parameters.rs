@@ -3,6 +3,7 @@
 
 use limiter::{Limit, Operation, Plan, Quota, Rate, Request, Unmatched, Window};
 
+use super::disk::Disk;
 use super::network::{Network, START_NS, config};
 use crate::config::{MS, SECOND};
 
@@ -101,6 +102,18 @@ impl Rollout {
             .limiter
             .operate(now_ns, &operation)
             .expect("the table has capacity");
+    }
+
+    /// Asserts that no node makes the key wait much longer than for one burst of debt.
+    #[track_caller]
+    fn assert_waits_one_hour(&self, what: &str, names: &[&str]) {
+        for name in names {
+            let peek = Request::check(b"", b"alice").with_op(limiter::Op::Peek);
+            let verdict =
+                self.net.nodes[name].limiter.decide(self.net.now_ns, &peek).unwrap().verdict;
+            let minutes = verdict.retry_after.to_ns() / (60 * SECOND);
+            assert!((59..=61).contains(&minutes), "{what}: {minutes} minutes at {name}");
+        }
     }
 
     /// Asserts that `most` units passed, plus at most the refill, and that no node has any left.
@@ -274,17 +287,170 @@ fn an_overridden_key_keeps_its_parameters_while_the_limit_changes() {
 #[test]
 fn after_a_move_to_a_small_quota_the_stated_wait_is_the_real_one() {
     let mut rollout = Rollout::of(3, |units| Rate::per_second(units).with_burst(units), 100_000);
-    let debit = Request::check(b"", b"alice").with_op(limiter::Op::Debit).with_cost(100_000);
-    rollout.net.nodes["a"].limiter.decide(rollout.net.now_ns, &debit).unwrap();
+    let debit = Request::check(b"", b"alice").with_op(limiter::Op::Debit).with_cost(200_000);
+    for node in rollout.net.nodes.values() {
+        node.limiter.decide(rollout.net.now_ns, &debit).unwrap();
+    }
+    rollout.net.run(300 * MS);
     (0..3).for_each(|at| rollout.set(at, 100));
     let net = &mut rollout.net;
     net.run(300 * MS);
-    // The debit has reached `b` after its reload, so all of it is debt there.
+    // The debits together are overshoot, which the reload has not cut.
     let denied = net.nodes["b"].limiter.decide(net.now_ns, &Request::check(b"", b"alice")).unwrap();
     let wait_ns = denied.verdict.retry_after.to_ns();
-    assert!(wait_ns < 20 * SECOND, "{wait_ns}");
+    assert!((2 * SECOND..20 * SECOND).contains(&wait_ns), "{wait_ns}");
     net.run(wait_ns - SECOND);
     assert_eq!(net.spend("b", 1), 0);
     net.run(SECOND + 300 * MS);
     assert_eq!(net.spend("b", 1), 1);
+}
+
+/// Three members, of which the first `raised` have had 1,000 an hour, and have admitted 900.
+fn after_a_raise(raised: usize) -> Rollout {
+    let (_, token_bucket) = ALGORITHMS[0];
+    let mut rollout = Rollout::of(3, token_bucket, 100);
+    (0..raised).for_each(|at| rollout.set(at, 1_000));
+    rollout.net.run(3 * SECOND);
+    rollout.net.spend_all("a", 900);
+    rollout.passed = 900;
+    rollout.net.run(3 * SECOND);
+    rollout
+}
+
+/// That host kept the debt of eight bursts, and a merge gave it to the others.
+#[test]
+fn a_host_that_has_missed_the_raise_does_not_lengthen_the_wait_after_the_undo() {
+    let mut rollout = after_a_raise(2);
+    rollout.assert_waits_one_hour("during the raise", &["c"]);
+    for at in 0..2 {
+        rollout.set(at, 100);
+        rollout.net.run(4 * SECOND);
+    }
+    rollout.assert_waits_one_hour("after the undo", &NAMES[..3]);
+    rollout.roll(1_000);
+    rollout.check("after another raise", 1_000);
+}
+
+#[test]
+fn a_host_that_has_missed_the_undo_does_not_lengthen_the_wait_at_the_others() {
+    let mut rollout = after_a_raise(3);
+    (0..2).for_each(|at| rollout.set(at, 100));
+    rollout.net.run(4 * SECOND);
+    rollout.net.spend_all("c", 50);
+    rollout.net.sever("a", "c");
+    rollout.net.run(8 * SECOND);
+    rollout.assert_waits_one_hour("beside that host", &["a", "b"]);
+    rollout.set(2, 100);
+    rollout.net.run(4 * SECOND);
+    rollout.assert_waits_one_hour("after its reload", &NAMES[..3]);
+}
+
+#[test]
+fn a_host_that_was_cut_off_with_the_larger_quota_does_not_lengthen_the_wait() {
+    let mut rollout = Rollout::of(3, ALGORITHMS[0].1, 1_000);
+    rollout.net.partition("a", "c");
+    rollout.net.partition("b", "c");
+    rollout.net.run(2 * SECOND);
+    (0..2).for_each(|at| rollout.set(at, 100));
+    rollout.net.spend_all("c", 300);
+    rollout.net.reconnect();
+    rollout.net.run(8 * SECOND);
+    rollout.assert_waits_one_hour("after its return", &["a", "b"]);
+}
+
+#[test]
+fn a_host_that_has_missed_a_slow_raise_with_the_same_burst_owes_one_burst() {
+    let quota = |count| Quota::TokenBucket { rate: Rate { count, period_ns: HOUR }, burst: 2 };
+    let mut rollout = Rollout::of(3, quota, 2);
+    (0..2).for_each(|at| rollout.set(at, 300));
+    for _ in 0..8 {
+        rollout.net.run(13 * SECOND);
+        rollout.net.spend_all("a", 1);
+    }
+    rollout.net.run(SECOND);
+    (0..2).for_each(|at| rollout.set(at, 2));
+    rollout.net.run(SECOND);
+    let peek = Request::check(b"", b"alice").with_op(limiter::Op::Peek);
+    let verdict = rollout.net.nodes["c"].limiter.decide(rollout.net.now_ns, &peek).unwrap().verdict;
+    assert_eq!(
+        verdict.retry_after.to_ns().div_ceil(30 * 60 * SECOND),
+        3,
+        "two of debt, and one to pass"
+    );
+}
+
+#[test]
+fn a_host_that_was_missing_during_the_raise_and_the_undo_does_not_lengthen_the_wait() {
+    for has_crashed in [false, true] {
+        let mut rollout = Rollout::of(3, ALGORITHMS[0].1, 100);
+        match has_crashed {
+            true => rollout.net.crash("c"),
+            false => ["a", "b"].into_iter().for_each(|name| rollout.net.partition(name, "c")),
+        }
+        rollout.net.run(SECOND);
+        (0..2).for_each(|at| rollout.set(at, 1_000));
+        rollout.net.run(SECOND);
+        rollout.net.spend_all("a", 600);
+        rollout.passed = 600;
+        rollout.net.run(SECOND);
+        (0..2).for_each(|at| rollout.set(at, 100));
+        rollout.net.run(SECOND);
+        if has_crashed {
+            let limits = vec![Limit::new("l", (rollout.quota)(100))];
+            rollout.net.start("c", config("c", 3), limits);
+        }
+        rollout.net.reconnect();
+        rollout.net.run(8 * SECOND);
+        rollout.assert_waits_one_hour(&format!("after a crash: {has_crashed}"), &NAMES[..3]);
+        rollout.roll(1_000);
+        rollout.check("after another raise", 1_000);
+    }
+}
+
+#[test]
+fn a_host_that_was_down_during_the_undo_does_not_lengthen_the_wait_with_either_file() {
+    for units in [100, 1_000] {
+        let mut rollout = after_a_raise(3);
+        let disk = Disk::after_stop(&mut rollout.net, "c");
+        (0..2).for_each(|at| rollout.set(at, 100));
+        rollout.net.run(4 * SECOND);
+        disk.start(&mut rollout.net, ("c", config("c", 3)), &(rollout.quota)(units));
+        rollout.net.run(6 * SECOND);
+        rollout.assert_waits_one_hour(&format!("after a start with {units}"), &["a", "b"]);
+        rollout.set(2, 100);
+        rollout.net.run(4 * SECOND);
+        rollout.assert_waits_one_hour(&format!("after a reload from {units}"), &NAMES[..3]);
+    }
+}
+
+#[test]
+fn a_rollout_by_restarts_cuts_the_debt_like_one_by_reloads() {
+    let mut rollout = after_a_raise(3);
+    for name in &NAMES[..3] {
+        let disk = Disk::after_stop(&mut rollout.net, name);
+        disk.start(&mut rollout.net, (name, config(name, 3)), &(rollout.quota)(100));
+        rollout.net.run(4 * SECOND);
+    }
+    rollout.assert_waits_one_hour("after the rollout", &NAMES[..3]);
+    rollout.roll(1_000);
+    rollout.check("after another raise", 1_000);
+}
+
+#[test]
+fn debt_from_before_a_peer_got_the_larger_quota_stays() {
+    let (_, token_bucket) = ALGORITHMS[0];
+    let mut rollout = Rollout::of(3, token_bucket, 100);
+    let debit = Request::check(b"", b"alice").with_op(limiter::Op::Debit).with_cost(150);
+    for node in rollout.net.nodes.values() {
+        node.limiter.decide(rollout.net.now_ns, &debit).unwrap();
+    }
+    rollout.net.run(SECOND);
+    rollout.set(0, 1_000);
+    rollout.net.run(SECOND);
+    rollout.net.spend_all("a", 200);
+    rollout.net.run(4 * SECOND);
+    let peek = Request::check(b"", b"alice").with_op(limiter::Op::Peek);
+    let verdict = rollout.net.nodes["c"].limiter.decide(rollout.net.now_ns, &peek).unwrap().verdict;
+    // 350 of the 450 units are debt.
+    assert_eq!(verdict.retry_after.to_ns() / (60 * SECOND), 210);
 }

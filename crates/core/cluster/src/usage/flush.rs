@@ -21,7 +21,7 @@ use crate::link::membership::Membership;
 use crate::timeouts::budget_gap_ns;
 
 /// How long an early flush waits for further buckets. An awaited one waits half as long.
-const COALESCE_NS: u64 = MS / 2;
+pub(super) const COALESCE_NS: u64 = MS / 2;
 /// The minimum time between early flushes that are not awaited.
 const APART_NS: u64 = MS;
 /// The flushes that may follow each other without a gap.

@@ -5,10 +5,12 @@
 //! | module | responsibility |
 //! |---|---|
 //! | [`flush`] | the schedule of sync rounds and early flushes |
+//! | [`advice`] | the flushes that nobody waits for |
 //! | [`replication`] | batches and acknowledgements |
 //! | [`deferred`] | the checks that wait for an acknowledgement |
 //! | [`sampling`] | the weight with which the members count a flood |
 
+pub(crate) mod advice;
 pub(crate) mod deferred;
 mod flow;
 pub(crate) mod flush;

@@ -16,6 +16,8 @@ use crate::clocks::HostClocks;
 
 /// The magic and the version.
 pub const FILE_HEAD: [u8; 8] = *b"RLND\x01\0\0\0";
+/// The time of the member that has written the file, among the others. Former releases take it for long gone.
+const WRITER_NS: u64 = 0;
 /// The length and the checksum of a payload.
 const FRAME_HEAD_BYTES: usize = 8;
 
@@ -40,6 +42,7 @@ pub fn to_frames(
     is_last: bool,
 ) -> (impl Iterator<Item = Vec<u8>>, Vec<u8>) {
     let now_ns = clocks.node_ns();
+    let writer = roster.own.clone().map(|name| (name, WRITER_NS));
     // The commit is read first, so that it claims nothing that the frames lack.
     let commit = to_frame(&DenialPayload::Commit(DenialCommit {
         fingerprint: limiter.fingerprint(),
@@ -47,7 +50,7 @@ pub fn to_frames(
         clocks: [clocks.boot_id, clocks.boot_ns, clocks.unix_ns],
         is_last,
         stops: limiter.denial_stops(),
-        members: roster.to_recent(now_ns),
+        members: roster.to_recent(now_ns).into_iter().chain(writer).collect(),
     }));
     let denials = limiter.save_denials(now_ns, scope);
     (denials.map(|it| to_frame(&DenialPayload::Denials(it))), commit)
@@ -93,7 +96,18 @@ pub fn load(
         stops.push(DenialGap { since_ns: end_ns.min(until_ns), until_ns });
     }
     limiter.set_denial_stops(now_ns, stops);
-    Ok(commit.members.into_iter().map(|(name, ns)| (name, shift.time(ns))).collect())
+    let others = commit.members.into_iter().filter(|(_, ns)| *ns != WRITER_NS);
+    Ok(others.map(|(name, ns)| (name, shift.time(ns))).collect())
+}
+
+/// Returns the name of the member that has written `file`. A standalone node and former releases name none.
+pub fn writer_of(file: &[u8]) -> Option<String> {
+    let mut commits =
+        payloads(file.strip_prefix(&FILE_HEAD)?).filter_map(|payload| match payload {
+            DenialPayload::Commit(commit) => Some(commit),
+            DenialPayload::Denials(_) => None,
+        });
+    commits.next()?.members.into_iter().find_map(|(name, ns)| (ns == WRITER_NS).then_some(name))
 }
 
 /// Returns `payload` with its length and its checksum.

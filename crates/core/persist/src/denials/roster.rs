@@ -9,22 +9,28 @@ const NAMES_MAX: usize = 4 * MEMBERS_MAX;
 
 /// The names of other members, each with the latest time at which it was one.
 #[derive(Clone, Debug, Default)]
-pub struct Roster(SortedMap<String, u64>);
+pub struct Roster {
+    seen_ns: SortedMap<String, u64>,
+    /// The name of this node, if it is a member.
+    pub own: Option<String>,
+}
 
 impl Roster {
     /// Notes that `name` was a member at `seen_ns`.
     pub fn add(&mut self, name: &str, seen_ns: u64) {
-        let latest_ns = self.0.entry(name.to_owned()).or_default();
+        let latest_ns = self.seen_ns.entry(name.to_owned()).or_default();
         *latest_ns = seen_ns.max(*latest_ns);
-        if self.0.len() > NAMES_MAX {
-            let oldest = self.0.iter().min_by_key(|(_, ns)| **ns).map(|(name, _)| name.clone());
-            self.0.remove(&oldest.expect("the roster is full"));
+        if self.seen_ns.len() > NAMES_MAX {
+            let oldest =
+                self.seen_ns.iter().min_by_key(|(_, ns)| **ns).map(|(name, _)| name.clone());
+            self.seen_ns.remove(&oldest.expect("the roster is full"));
         }
     }
 
     /// Returns the members of the week before `now_ns`.
     pub fn to_recent(&self, now_ns: u64) -> Vec<(String, u64)> {
-        let recent = self.0.iter().filter(|(_, ns)| now_ns.saturating_sub(**ns) <= DENIALS_KEPT_NS);
+        let recent =
+            self.seen_ns.iter().filter(|(_, ns)| now_ns.saturating_sub(**ns) <= DENIALS_KEPT_NS);
         recent.map(|(name, ns)| (name.clone(), *ns)).collect()
     }
 }

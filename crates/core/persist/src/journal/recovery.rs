@@ -119,8 +119,9 @@ impl JournalIndex {
         }
         let heads = |file| self.frames.iter().filter(move |it| it.file == file).map(|it| it.head);
         let loaded = (0..self.folder.files.len()).filter_map(|it| times_of(heads(it))).collect();
-        let has_leftovers =
-            self.frames.iter().any(|it| it.head.identity.fingerprint != identity.fingerprint);
+        // The old records of a limit that this run lacks would vouch for its periods at a later start.
+        let has_leftovers = recovered.counts.unknown > 0
+            || self.frames.iter().any(|it| it.head.identity.fingerprint != identity.fingerprint);
         let writer = JournalWriter::new(self.folder, identity);
         (writer.continuing(last, loaded, limiter, has_leftovers), recovered)
     }
@@ -162,9 +163,12 @@ impl JournalIndex {
             limiter.merge_commands(now_ns, kept.collect());
         }
         let mut counts = LoadCounts::default();
+        let has_rebooted = clocks.within_boot_since(newest.clocks).is_none();
+        let downtime_ns = if has_rebooted { clocks.since(newest.clocks) } else { 0 };
         for place in with(FrameContent::Buckets) {
             let Some(buckets) = self.decode(place, read_saved) else { continue };
-            let loaded = limiter.saver().load(now_ns, age_ns(place), &buckets, LoadMode::Replace);
+            let saver = limiter.saver().after_reboot(downtime_ns);
+            let loaded = saver.load(now_ns, age_ns(place), &buckets, LoadMode::Replace);
             counts.unknown += loaded.unknown;
             counts.dropped += loaded.dropped;
             counts.converted += loaded.converted;
@@ -221,9 +225,9 @@ impl JournalIndex {
         if has_standalone_usage {
             tracing::info!(
                 target: LOG_TARGET,
-                "a member cannot use what it stored as a standalone node, except for the bans of \
-                 networks and of keys that are neither masked nor shortened, so those files in \
-                 `{}` get the suffix `{KEPT_SUFFIX}`",
+                "this member has another secret than it had as a standalone node, so of that time \
+                 it loads from `{}` only the bans of networks and of keys that are neither masked \
+                 nor shortened",
                 self.folder.path().display()
             );
         }

@@ -124,7 +124,7 @@ impl JournalWriter {
     }
 
     /// Continues in an open folder whose frames, up to `last`, are in `limiter`. `loaded` has the
-    /// times of each file. With `has_leftovers`, the files also have frames of another secret.
+    /// times of each file. With `has_leftovers`, the files also have records that must go.
     pub(super) fn continuing(
         mut self,
         last: Option<FrameHead>,
@@ -382,7 +382,9 @@ impl JournalWriter {
             let (lengths, heads): (Vec<_>, Vec<_>) =
                 frames(&bytes).map(|(_, length, head)| (length as u64, head)).unzip();
             // All members share a secret, so only the folder's id tells their files apart.
-            let is_foreign = heads.iter().any(|head| head.identity != self.pending.identity);
+            let owner = |it: UsageIdentity| (it.folder, it.fingerprint);
+            let is_foreign =
+                heads.iter().any(|it| owner(it.identity) != owner(self.pending.identity));
             // A copy of the folder has the same id, so only the times tell its files apart.
             let times = times_of(heads.iter().copied().filter(|it| Some(*it) != self.pending.seam));
             if self.is_taking_over && !(is_foreign && self.was_locked) {

@@ -5,9 +5,12 @@
 //! all, it says so, and the limiter refuses the request if a rule depends on that. Reading never
 //! fails, so nothing that a caller sends leads to a gateway's failure mode.
 
+mod header_list;
 mod method;
+mod middleware;
 mod proxies;
 mod source;
+mod status;
 mod target;
 #[cfg(test)]
 mod tests;
@@ -17,13 +20,17 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use limiter::internals::{
-    Ambiguity, Field, KEY_FIELD, Readings, caller_network, forwarded_addresses,
+    Ambiguity, Field, KEY_FIELD, Readings, Relay, UNIX_PEER_PREFIX, caller_network,
+    forwarded_addresses,
 };
 use limiter::{Costs, Network};
 
+pub use self::header_list::HeaderList;
 pub use self::method::METHOD_HEADERS;
+pub use self::middleware::{MiddlewareRequest, Mode, Note, middleware_key};
 pub use self::proxies::TrustedProxies;
 pub use self::source::{InvalidSource, Source, header_key};
+pub use self::status::ResponseStatus;
 use self::target::Endpoints;
 pub use self::target::Spellings;
 use crate::normal_host;
@@ -164,11 +171,16 @@ impl RequestReader {
                 },
             ),
         };
+        let relay = self.relay_of(request, &address, key.first());
         let host = target::host_in(request.target).unwrap_or(request.host);
         let built_in = [single(IP, address), single(HOST, normal_host(host))];
         let named = self.attributes.iter().map(|(name, source)| source.read(name, request));
         Readings {
             endpoints,
+            path_starts: Vec::new(),
+            paid: None,
+            relay,
+            is_peek: false,
             is_case_sensitive: self.has_case_sensitive_paths,
             key,
             attributes: built_in.into_iter().chain(named).collect(),
@@ -188,11 +200,25 @@ impl RequestReader {
         }
     }
 
+    /// What the visitors would share, if `request` counts under the `address` of a private proxy.
+    #[inline]
+    fn relay_of(&self, request: &RawRequest<'_>, address: &[u8], key: &[u8]) -> Option<Relay> {
+        if !request.is_relayed_by(address, &self.trusted_proxies) {
+            return None;
+        }
+        Some(if *address_key(address) == *key { Relay::AddressAndKey } else { Relay::Address })
+    }
+
     /// Returns the name and the source of the key, if it has one, and of each attribute.
     pub fn sources(&self) -> impl Iterator<Item = (&str, &Source)> {
         let attributes = self.attributes.iter().map(|(name, source)| (name.as_str(), source));
         self.key.iter().map(|source| (KEY_FIELD, source)).chain(attributes)
     }
+}
+
+/// Whether a local proxy has named `address`, so that it may select a bucket but no exemption.
+fn is_claimed(address: &[u8]) -> bool {
+    address.len() > UNIX_PEER_PREFIX.len() && address.starts_with(UNIX_PEER_PREFIX.as_bytes())
 }
 
 fn single<'a>(name: &'a str, value: Cow<'a, [u8]>) -> Field<'a> {
@@ -201,10 +227,10 @@ fn single<'a>(name: &'a str, value: Cow<'a, [u8]>) -> Field<'a> {
     field
 }
 
-/// The key of a caller at `address`, as the middleware writes it too.
+/// The key of a caller at `address`.
 pub fn address_key(address: &[u8]) -> Cow<'_, [u8]> {
     // A bare IPv4 address has only one spelling.
-    if address.iter().all(|byte| byte.is_ascii_digit() || *byte == b'.') {
+    if address.iter().all(|byte| byte.is_ascii_digit() || *byte == b'.') || is_claimed(address) {
         return address.into();
     }
     let Some(Some(parsed)) = forwarded_addresses(address).next() else { return NO_ADDRESS.into() };

@@ -3,13 +3,15 @@
 //! The caller can write anything into that header, and each proxy adds the address that has
 //! connected to it. Only the entries that trusted proxies have added are therefore true.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use limiter::Network;
 use limiter::internals::forwarded_addresses;
 
-use super::RawRequest;
+use super::{RawRequest, is_claimed};
 
+pub(super) const FORWARDED_FOR: &str = "x-forwarded-for";
+const LOOPBACK: [IpAddr; 2] = [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)];
 /// The entries that are read, from the right. No real chain of proxies is longer.
 const HOPS_MAX: usize = 32;
 
@@ -41,7 +43,11 @@ impl TrustedProxies {
         if self.networks.is_empty() {
             return None;
         }
-        let mut caller = request.parsed_address().filter(|it| self.contains(*it))?;
+        let mut caller = if is_claimed(request.address) {
+            LOOPBACK.into_iter().find(|it| self.contains(*it))?
+        } else {
+            request.parsed_address().filter(|it| self.contains(*it))?
+        };
         for sender in request.senders() {
             caller = sender;
             if !self.contains(sender) {
@@ -55,7 +61,8 @@ impl TrustedProxies {
     /// under. Then either a proxy is not trusted, or the caller has written that entry.
     pub fn hides_caller(&self, request: &RawRequest<'_>) -> bool {
         let Some(farthest) = request.senders().last() else { return false };
-        self.caller_of(request).or_else(|| request.parsed_address()) != Some(farthest)
+        let given = || request.claimed_address().or_else(|| request.parsed_address());
+        self.caller_of(request).or_else(given) != Some(farthest)
     }
 
     /// Whether `address` is that of a trusted proxy.
@@ -72,6 +79,27 @@ impl RawRequest<'_> {
         self.senders().any(|sender| Some(sender) == address)
     }
 
+    /// The entry of `X-Forwarded-For` that a middleware has taken from a local proxy, if it has.
+    pub fn claimed_address(&self) -> Option<IpAddr> {
+        is_claimed(self.address).then(|| self.senders().next())?
+    }
+
+    /// Whether `address` is private, and has forwarded the request for another caller.
+    #[inline]
+    pub(super) fn is_relayed_by(&self, address: &[u8], proxies: &TrustedProxies) -> bool {
+        if self.forwarded_for().next().is_none() {
+            return false;
+        }
+        let Some(Some(own)) = forwarded_addresses(address).next() else { return false };
+        // The address itself proves nothing in the header, because a visitor can write it there too.
+        is_private(own) && self.senders().any(|sender| sender != own && !proxies.contains(sender))
+    }
+
+    fn forwarded_for(&self) -> impl DoubleEndedIterator<Item = &[u8]> {
+        let is_named = |name: &[u8]| name.eq_ignore_ascii_case(FORWARDED_FOR.as_bytes());
+        self.headers.iter().filter(move |(name, _)| is_named(name)).map(|(_, line)| *line)
+    }
+
     fn parsed_address(&self) -> Option<IpAddr> {
         forwarded_addresses(self.address).next()?
     }
@@ -79,9 +107,21 @@ impl RawRequest<'_> {
     /// Yields the entries of `X-Forwarded-For`, the nearest first. It ends at one such as `unknown`,
     /// because nobody vouches for those before it.
     fn senders(&self) -> impl Iterator<Item = IpAddr> {
-        let lines = self.headers.iter().filter(|it| it.0.eq_ignore_ascii_case(b"x-forwarded-for"));
-        let entries = lines.rev().flat_map(|(_, line)| forwarded_addresses(line));
+        let entries = self.forwarded_for().rev().flat_map(forwarded_addresses);
         entries.take(HOPS_MAX).map_while(|entry| entry)
+    }
+}
+
+fn is_private(address: IpAddr) -> bool {
+    match address {
+        // Clusters and tunnels also use the shared addresses of RFC 6598.
+        IpAddr::V4(v4) => {
+            v4.is_private()
+                || v4.is_loopback()
+                || v4.is_link_local()
+                || matches!(v4.octets(), [100, 64..128, ..])
+        }
+        IpAddr::V6(v6) => v6.is_loopback() || v6.is_unique_local() || v6.is_unicast_link_local(),
     }
 }
 
@@ -131,7 +171,29 @@ mod tests {
     }
 
     #[test]
+    fn a_private_address_relays_if_the_header_names_another_caller() {
+        for (address, line, is_relayed) in [
+            ("10.0.0.5", "192.0.2.7", true),
+            ("10.0.0.5", "10.0.0.5, 192.0.2.7", true),
+            ("::1", "10.0.0.9", true),
+            ("100.64.0.1", "2001:db8::1", true),
+            ("10.0.0.5", "192.0.2.7, 10.0.0.5", true),
+            ("10.0.0.5", "10.0.0.5, 10.8.0.3", true),
+            ("10.0.0.9", "10.0.0.9", false),
+            ("10.0.0.9", "10.0.0.9, 10.1.1.1", false),
+            ("10.0.0.5", "unknown", false),
+            ("203.0.113.1", "192.0.2.7", false),
+        ] {
+            let headers = [(&b"X-Forwarded-For"[..], line.as_bytes())];
+            let request = RawRequest { headers: &headers, ..RawRequest::default() };
+            let proxies = TrustedProxies::new(["10.1.1.1".parse().unwrap()]);
+            assert_eq!(request.is_relayed_by(address.as_bytes(), &proxies), is_relayed, "{line}");
+        }
+    }
+
+    #[test]
     fn a_restored_address_hides_nobody() {
+        assert_eq!(read("unix:192.0.2.1", &["192.0.2.1"]), (None, false));
         assert!(!read("192.0.2.1", &[]).1);
         assert!(!read("192.0.2.1:0", &["192.0.2.1, 198.51.100.1"]).1);
         assert!(!read("10.0.0.1", &["192.0.2.1"]).1);

@@ -15,7 +15,7 @@ use super::text::{
     decode, decode_cookie, decode_form, decode_where, may_have_whitespace, split, split_once,
 };
 
-const COOKIE: &str = "cookie";
+pub(super) const COOKIE: &str = "cookie";
 const CREDENTIAL_HEADERS: [&str; 2] = ["authorization", "proxy-authorization"];
 
 /// Where the key or an attribute comes from, unless the gateway adds it.

@@ -202,9 +202,11 @@ impl Status {
     ///
     /// It is not a variant, because programs match on this enum exhaustively.
     pub const BAD_RESERVATION: Self = Self::Unknown(10);
-    /// The fields of a forwarded request or a report are incomplete, or a forwarded request is not
-    /// alone in its frame. Status 11.
+    /// The fields of a gateway or a middleware are invalid, or their frame has too many records.
+    /// Status 11.
     pub const BAD_GATEWAY_CALL: Self = Self::Unknown(11);
+    /// A middleware has chosen its headers by another list than the node's. Status 12.
+    pub const OTHER_HEADERS: Self = Self::Unknown(12);
 
     /// Converts from the wire value. Returns `None` for 0, which means that a decision follows.
     pub fn from_u8(status: u8) -> Option<Self> {

@@ -126,8 +126,8 @@ impl<'a> ForwardedRecord<'a> {
             target: read_string(fields)?,
             address: read_string(fields)?,
             host: read_string(fields)?,
-            added: read_pairs(fields)?,
-            headers: read_pairs(fields)?,
+            added: read_list(fields)?,
+            headers: read_list(fields)?,
             wants_statuses: false,
             reports_end: false,
         };
@@ -179,7 +179,7 @@ impl<'a> GatewayReply<'a> {
             reason: read_string(&mut fields)?,
             token: read_string(&mut fields)?,
             body: read_string(&mut fields)?,
-            headers: read_pairs(&mut fields)?,
+            headers: read_list(&mut fields)?,
             report_statuses: read_statuses(&mut fields).unwrap_or_default().into(),
             slots: read_reservation(&mut fields),
         })
@@ -212,8 +212,12 @@ fn read_string<'a>(fields: &mut ByteReader<'a>) -> Option<&'a [u8]> {
     fields.bytes(usize::from(len))
 }
 
-fn read_pairs<'a>(fields: &mut ByteReader<'a>) -> Option<Vec<Pair<'a>>> {
+fn read_list<'a>(fields: &mut ByteReader<'a>) -> Option<Vec<Pair<'a>>> {
     let count = usize::from(fields.u16()?);
+    read_pairs(fields, count)
+}
+
+pub(super) fn read_pairs<'a>(fields: &mut ByteReader<'a>, count: usize) -> Option<Vec<Pair<'a>>> {
     // A count that the record merely claims must not size the allocation.
     if count > fields.len() / PAIR_BYTES_MIN {
         return None;
@@ -225,7 +229,7 @@ fn read_pairs<'a>(fields: &mut ByteReader<'a>) -> Option<Vec<Pair<'a>>> {
     Some(pairs)
 }
 
-fn append_string(out: &mut Vec<u8>, string: &[u8]) -> Option<()> {
+pub(super) fn append_string(out: &mut Vec<u8>, string: &[u8]) -> Option<()> {
     out.extend_from_slice(&u16::try_from(string.len()).ok()?.to_le_bytes());
     out.extend_from_slice(string);
     Some(())

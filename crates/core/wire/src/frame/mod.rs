@@ -8,6 +8,7 @@
 mod error;
 mod gateway;
 mod header;
+mod middleware;
 mod reply;
 mod reply_writer;
 mod request;
@@ -19,6 +20,7 @@ mod wait;
 pub use error::{ErrorCode, FrameError, Status, WriteError, write_error};
 pub use gateway::{ForwardedRecord, GatewayCall, GatewayReply};
 pub use header::{frame_id, frame_length};
+pub use middleware::MiddlewareReply;
 pub use reply::{
     Answers, DecodedAnswer, DecodedDetail, Details, ReplyFrame, ServerFrame, decode_reply,
 };
@@ -55,6 +57,13 @@ pub const RESERVATION_BYTES_MAX: usize = 16 + 4 + 1 + 8 * limiter::internals::CO
 /// answers, so such a request must be alone in its frame.
 pub const FORWARDED_REPLY_BYTES_MAX: usize = 4_096;
 
+/// The most records of a frame that has one of a middleware, so that the reply always fits in a frame.
+const MIDDLEWARE_RECORDS_MAX: usize = 64;
+/// What the answer to a middleware may need beyond a decision: a reservation and a token.
+const MIDDLEWARE_BYTES_MAX: usize = RESERVATION_BYTES_MAX
+    + middleware::REPLY_HEAD_BYTES
+    + limiter::internals::REPORT_TOKEN_BYTES_MAX;
+
 /// The size of a request record up to its key.
 const REQUEST_RECORD_BYTES: usize = 14;
 /// The size of the trailer that encodes a [`NeededWait`].
@@ -74,6 +83,7 @@ const OP_RENEW: u8 = 8;
 /// The operations of gateways.
 const OP_FORWARD: u8 = 9;
 const OP_REPORT: u8 = 10;
+const OP_MIDDLEWARE: u8 = 11;
 
 /// Request flag: the answer must list every limit that applied.
 const CHECK_DETAILS: u8 = 1 << 0;
@@ -91,6 +101,8 @@ const ANSWER_FORWARDED: u8 = 1 << 4;
 const ANSWER_NEEDS_BYTES: u8 = 1 << 5;
 /// Reply flag, for a check that requests header values: no header may show the quota.
 const ANSWER_HIDES_QUOTA: u8 = 1 << 6;
+/// Reply flag: the fields for a middleware follow the details and any reservation.
+const ANSWER_MIDDLEWARE: u8 = 1 << 7;
 /// Detail flag: the limit counts usage but does not affect the decision.
 const DETAIL_SHADOW: u8 = 1 << 1;
 
@@ -106,8 +118,14 @@ const MAX_WAIT_DEFAULT: u32 = u32::MAX;
 /// Encodes `None` in a reply field. In a wait, the same value is [`limiter::Wait::NEVER`].
 const NO_NUMBER: u64 = u64::MAX;
 
-const _: () =
-    assert!(reply_bytes_max_with(CHECKS_MAX, CHECKS_MAX) + NOTICE_BYTES <= FRAME_BYTES_MAX);
+const _: () = assert!(
+    reply_bytes_max(CHECKS_MAX) + CHECKS_MAX * RESERVATION_BYTES_MAX + NOTICE_BYTES
+        <= FRAME_BYTES_MAX
+);
+const _: () = assert!(
+    reply_bytes_max(MIDDLEWARE_RECORDS_MAX) + MIDDLEWARE_RECORDS_MAX * MIDDLEWARE_BYTES_MAX
+        <= FRAME_BYTES_MAX
+);
 const _: () = assert!(REPLY_RECORD_BYTES_MAX <= u8::MAX as usize);
 const _: () = assert!(
     REPLY_RECORD_BYTES_MAX
@@ -122,9 +140,4 @@ const _: () = assert!(
 /// request's size. This prevents amplification attacks with a forged source address.
 pub const fn reply_bytes_max(checks: usize) -> usize {
     HEADER_BYTES + checks * REPLY_RECORD_BYTES_MAX
-}
-
-/// Like [`reply_bytes_max`], for `records` records of which `reserves` take a reservation.
-const fn reply_bytes_max_with(records: usize, reserves: usize) -> usize {
-    reply_bytes_max(records) + reserves * RESERVATION_BYTES_MAX
 }

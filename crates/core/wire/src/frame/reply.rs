@@ -6,8 +6,8 @@ use super::header::{FrameHeader, FrameKind};
 use super::reservation::{UnknownCosts, read_reservation, read_settled};
 use super::{
     ANSWER_ALLOWED, ANSWER_DETAILS_TRUNCATED, ANSWER_FORWARDED, ANSWER_HIDES_QUOTA,
-    ANSWER_NEEDS_BYTES, ANSWER_RESERVATION, ANSWER_SETTLED, DETAIL_SHADOW, ErrorCode, FrameError,
-    GatewayReply, NO_NUMBER, Status,
+    ANSWER_MIDDLEWARE, ANSWER_NEEDS_BYTES, ANSWER_RESERVATION, ANSWER_SETTLED, DETAIL_SHADOW,
+    ErrorCode, FrameError, GatewayReply, MiddlewareReply, NO_NUMBER, Status,
 };
 use crate::cursor::ByteReader;
 use crate::ratelimit::RateLimitFields;
@@ -150,6 +150,15 @@ impl<'a> DecodedAnswer<'a> {
     pub fn forwarded(&self) -> Option<GatewayReply<'a>> {
         let fields = self.has(ANSWER_FORWARDED).then(|| self.after_details())?;
         GatewayReply::read(self.limit_name, self.delay, self.has(ANSWER_NEEDS_BYTES), fields)
+    }
+
+    /// Returns the further fields, if this answers a middleware.
+    pub fn middleware(&self) -> Option<MiddlewareReply<'a>> {
+        let mut fields = self.has(ANSWER_MIDDLEWARE).then(|| self.after_details())?;
+        if self.has(ANSWER_RESERVATION) {
+            read_reservation(&mut fields)?;
+        }
+        MiddlewareReply::read(self.has(ANSWER_NEEDS_BYTES), fields)
     }
 
     /// Returns the header values, or `None` if the record has no valid ones.

@@ -1,16 +1,18 @@
 //! Encodes reply frames.
 
 use limiter::internals::ServiceLimit;
-use limiter::{Decision, Reserved, Settled, Verdict};
+use limiter::{Decision, Reservation, Reserved, Settled, Verdict};
 
 use super::header::{FrameKind, FrameWriter};
+use super::middleware::REPLY_HEAD_BYTES;
 use super::reservation::{UnknownCosts, append_reservation, append_settled};
 use super::{
     ANSWER_ALLOWED, ANSWER_DETAILS_TRUNCATED, ANSWER_FORWARDED, ANSWER_HIDES_QUOTA,
-    ANSWER_NEEDS_BYTES, ANSWER_RESERVATION, ANSWER_SETTLED, CHECKS_MAX, DETAIL_BYTES,
-    DETAIL_SHADOW, DETAILS_MAX, FORWARDED_REPLY_BYTES_MAX, FRAME_BYTES_MAX, GatewayReply,
-    HEADER_VALUES_BYTES_MAX, LIMIT_NAME_BYTES_MAX, NO_NUMBER, REPLY_RECORD_BYTES,
-    REPLY_RECORD_BYTES_MAX, RESERVATION_BYTES_MAX, Status,
+    ANSWER_MIDDLEWARE, ANSWER_NEEDS_BYTES, ANSWER_RESERVATION, ANSWER_SETTLED, CHECKS_MAX,
+    DETAIL_BYTES, DETAIL_SHADOW, DETAILS_MAX, FORWARDED_REPLY_BYTES_MAX, FRAME_BYTES_MAX,
+    GatewayReply, HEADER_VALUES_BYTES_MAX, LIMIT_NAME_BYTES_MAX, MIDDLEWARE_BYTES_MAX,
+    MiddlewareReply, NO_NUMBER, REPLY_RECORD_BYTES, REPLY_RECORD_BYTES_MAX, RESERVATION_BYTES_MAX,
+    Status,
 };
 use crate::ratelimit::RateLimitFields;
 
@@ -23,8 +25,8 @@ use crate::ratelimit::RateLimitFields;
 pub struct ReplyWriter<'b> {
     frame: FrameWriter<'b>,
     checks: usize,
-    /// The unanswered reserves, for whose reservations details and header values leave room.
-    reserves_left: usize,
+    /// The room that details and header values leave for the reservations and tokens of later answers.
+    extra_bytes: usize,
     bytes_max: usize,
 }
 
@@ -48,20 +50,30 @@ impl<'b> ReplyWriter<'b> {
         Self {
             frame: FrameWriter::new(out, FrameKind::Reply, id),
             checks,
-            reserves_left: 0,
+            extra_bytes: 0,
             bytes_max,
         }
     }
 
-    /// Keeps room for `reserves` reservations, which the writer never omits. Pass the request's
-    /// [`reserves`](super::RequestFrame::reserves) before the first answer.
-    pub fn with_reserves(self, reserves: usize) -> Self {
-        Self { reserves_left: reserves, ..self }
+    /// Keeps room for reservations and tokens, which the writer never omits. Pass the request's
+    /// [`extra_bytes`](super::RequestFrame::extra_bytes) before the first answer.
+    pub fn with_extra_bytes(self, extra_bytes: usize) -> Self {
+        Self { extra_bytes, ..self }
     }
 
     /// Appends the decision of the next check. `reset_at_ms` is the end of its `reset_after`, in
     /// milliseconds of Unix time. `None` means never.
     pub fn decision(&mut self, decision: &Decision<'_>, reset_at_ms: Option<u64>) {
+        let start = self.verdict(decision, reset_at_ms);
+        if !decision.details.is_empty() {
+            let end = self.room_end();
+            self.details(start, &decision.details, end);
+        }
+    }
+
+    /// Appends a record with `decision` but without its details, and returns the record's offset.
+    #[inline(always)]
+    fn verdict(&mut self, decision: &Decision<'_>, reset_at_ms: Option<u64>) -> usize {
         let verdict = &decision.verdict;
         let name = bounded_name(verdict.limit_name);
         let out = self.frame.out();
@@ -82,9 +94,7 @@ impl<'b> ReplyWriter<'b> {
         record[56..60].copy_from_slice(&decision.stale_ms.to_le_bytes());
         out.extend_from_slice(name.as_bytes());
         self.frame.count_record();
-        if !decision.details.is_empty() {
-            self.details(start, &decision.details);
-        }
+        start
     }
 
     /// Like [`ReplyWriter::decision`], and appends the header values for `limits` if they fit.
@@ -109,7 +119,7 @@ impl<'b> ReplyWriter<'b> {
     ) {
         let start = self.frame.out().len();
         self.decision(&reserved.decision, reset_at_ms);
-        self.reserves_left = self.reserves_left.saturating_sub(1);
+        self.extra_bytes = self.extra_bytes.saturating_sub(RESERVATION_BYTES_MAX);
         if let Some(reservation) = &reserved.reservation {
             let out = self.frame.out();
             out[start + 3] |= ANSWER_RESERVATION;
@@ -161,6 +171,31 @@ impl<'b> ReplyWriter<'b> {
         debug_assert!(self.frame.len() <= FORWARDED_REPLY_BYTES_MAX, "padding covers the answer");
     }
 
+    /// Appends the answer to a middleware, with as much of `reply` as fits, and then of the details.
+    pub fn middleware(
+        &mut self,
+        decision: &Decision<'_>,
+        reset_at_ms: Option<u64>,
+        reservation: Option<&Reservation>,
+        reply: &MiddlewareReply<'_>,
+    ) {
+        let start = self.verdict(decision, reset_at_ms);
+        self.extra_bytes = self.extra_bytes.saturating_sub(MIDDLEWARE_BYTES_MAX);
+        let end = self.room_end().saturating_sub(RESERVATION_BYTES_MAX);
+        let lengths = reply.lengths_within(end.saturating_sub(self.frame.out().len()));
+        let fields_bytes = REPLY_HEAD_BYTES + lengths.iter().sum::<usize>();
+        self.details(start, &decision.details, end.saturating_sub(fields_bytes));
+        let out = self.frame.out();
+        out[start + 3] |=
+            ANSWER_MIDDLEWARE | if reply.report_needs_bytes { ANSWER_NEEDS_BYTES } else { 0 };
+        if let Some(reservation) = reservation {
+            out[start + 3] |= ANSWER_RESERVATION;
+            append_reservation(out, reservation);
+        }
+        reply.append(out, lengths);
+        set_length(&mut out[start..]);
+    }
+
     /// Appends the answer to a report, which only confirms its receipt.
     pub fn reported(&mut self) {
         let mut record = [0; REPLY_RECORD_BYTES];
@@ -188,9 +223,8 @@ impl<'b> ReplyWriter<'b> {
         set_length(&mut out[start..]);
     }
 
-    /// Extends the last record, which begins at the offset `start`, by the details that fit.
-    fn details(&mut self, start: usize, details: &[Verdict<'_>]) {
-        let end = self.room_end();
+    /// Extends the last record, which begins at the offset `start`, by the details that fit before `end`.
+    fn details(&mut self, start: usize, details: &[Verdict<'_>], end: usize) {
         let out = self.frame.out();
         let written = append_details(out, details, end);
         if written < details.len() {
@@ -212,9 +246,9 @@ impl<'b> ReplyWriter<'b> {
     /// Moves the partial frame out of the buffer while a check is deferred. Also returns the
     /// buffer, as it was before the frame.
     pub fn pause(self) -> (PausedReply, &'b mut Vec<u8>) {
-        let Self { frame, checks, reserves_left, bytes_max } = self;
+        let Self { frame, checks, extra_bytes, bytes_max } = self;
         let (frame, out) = frame.pause();
-        (PausedReply { frame, checks, reserves_left, bytes_max }, out)
+        (PausedReply { frame, checks, extra_bytes, bytes_max }, out)
     }
 
     /// Completes the frame and returns the buffer. A frame without answers is removed from it.
@@ -226,8 +260,7 @@ impl<'b> ReplyWriter<'b> {
     /// that all later answers and reservations still fit.
     fn room_end(&mut self) -> usize {
         let answers_left = self.checks.saturating_sub(self.frame.count());
-        let kept =
-            answers_left * REPLY_RECORD_BYTES_MAX + self.reserves_left * RESERVATION_BYTES_MAX;
+        let kept = answers_left * REPLY_RECORD_BYTES_MAX + self.extra_bytes;
         let available = self.bytes_max.saturating_sub(kept);
         let frame_start = self.frame.out().len() - self.frame.len();
         frame_start + available
@@ -240,15 +273,15 @@ impl<'b> ReplyWriter<'b> {
 pub struct PausedReply {
     frame: (Vec<u8>, u16),
     checks: usize,
-    reserves_left: usize,
+    extra_bytes: usize,
     bytes_max: usize,
 }
 
 impl PausedReply {
     /// Continues the frame at the end of `out`.
     pub fn resume(self, out: &mut Vec<u8>) -> ReplyWriter<'_> {
-        let Self { frame, checks, reserves_left, bytes_max } = self;
-        ReplyWriter { frame: FrameWriter::resume(out, frame), checks, reserves_left, bytes_max }
+        let Self { frame, checks, extra_bytes, bytes_max } = self;
+        ReplyWriter { frame: FrameWriter::resume(out, frame), checks, extra_bytes, bytes_max }
     }
 }
 

@@ -3,12 +3,15 @@
 use limiter::{Op, Request};
 
 use super::header::{FrameHeader, FrameKind};
+use super::middleware::read_request;
 use super::{
     CHECK_DETAILS, EXTRA_HEADERS, FORWARDED_REPLY_BYTES_MAX, FrameError, GatewayCall,
-    MAX_WAIT_DEFAULT, NeededWait, OP_FORWARD, OP_RENEW, OP_REPORT, OP_RESERVE, ReservationCall,
-    Status, reply_bytes_max_with,
+    MAX_WAIT_DEFAULT, MIDDLEWARE_BYTES_MAX, MIDDLEWARE_RECORDS_MAX, NeededWait, OP_FORWARD,
+    OP_MIDDLEWARE, OP_RENEW, OP_REPORT, OP_RESERVE, RESERVATION_BYTES_MAX, ReservationCall, Status,
+    reply_bytes_max,
 };
 use crate::cursor::ByteReader;
+use crate::forwarded::MiddlewareRequest;
 
 /// A request frame with consistent lengths in all records, attributes and costs. It borrows from
 /// its input.
@@ -17,7 +20,7 @@ pub struct RequestFrame<'a> {
     /// The id that the client chose. The reply repeats it.
     pub id: u64,
     count: u16,
-    reserves: u16,
+    extra_bytes: usize,
     needed_wait: Option<NeededWait>,
     bytes_len: usize,
     records: &'a [u8],
@@ -41,17 +44,17 @@ impl<'a> RequestFrame<'a> {
         header.check_flags()?;
         header.bounded_count()?;
         let mut cursor = ByteReader::new(records);
-        let mut reserves = 0;
+        let mut extra_bytes = 0;
         for index in 0..header.count {
             let record = RequestRecord::read(&mut cursor).ok_or(FrameError::Record(index))?;
             record.check_lists().ok_or(FrameError::Record(index))?;
-            if record.op == OP_RESERVE {
+            if record.op >= OP_RESERVE {
                 std::hint::cold_path();
-                reserves += 1;
+                extra_bytes += record.extra_bytes(header.count);
             }
         }
         let (FrameHeader { id, count, .. }, needed_wait) = (header, NeededWait::read(cursor));
-        Ok(Self { id, count, reserves, needed_wait, bytes_len: bytes.len(), records })
+        Ok(Self { id, count, extra_bytes, needed_wait, bytes_len: bytes.len(), records })
     }
 
     /// Returns the number of checks: 1 to [`CHECKS_MAX`](super::CHECKS_MAX).
@@ -60,9 +63,9 @@ impl<'a> RequestFrame<'a> {
         usize::from(self.count)
     }
 
-    /// Returns how many of the records take a reservation.
-    pub fn reserves(&self) -> usize {
-        usize::from(self.reserves)
+    /// Returns the room that the reply may need for reservations and tokens.
+    pub fn extra_bytes(&self) -> usize {
+        self.extra_bytes
     }
 
     /// Returns the size of the frame, including padding.
@@ -86,7 +89,7 @@ impl<'a> RequestFrame<'a> {
         if self.count == 1 && self.records().any(|record| record.op == OP_FORWARD) {
             return self.reply_bytes_covered() >= FORWARDED_REPLY_BYTES_MAX;
         }
-        self.reply_bytes_covered() >= reply_bytes_max_with(self.len(), self.reserves())
+        self.reply_bytes_covered() >= reply_bytes_max(self.len()) + self.extra_bytes
     }
 
     /// Returns the checks in order. A record that is not a check, peek, debit or refund, or that
@@ -184,6 +187,15 @@ impl<'a> RequestRecord<'a> {
         Some(Self { op, flags, max_wait_us, attribute_count, cost_count, key, endpoint, lists })
     }
 
+    /// What the answer may need beyond a decision, in a frame of `count` records.
+    fn extra_bytes(&self, count: u16) -> usize {
+        match self.op {
+            OP_RESERVE => RESERVATION_BYTES_MAX,
+            OP_MIDDLEWARE if usize::from(count) <= MIDDLEWARE_RECORDS_MAX => MIDDLEWARE_BYTES_MAX,
+            _ => 0,
+        }
+    }
+
     /// Returns `None` if a list has too many entries or overruns the record.
     fn check_lists(&self) -> Option<()> {
         if usize::from(self.attribute_count) > limiter::internals::ATTRIBUTES_MAX
@@ -264,6 +276,31 @@ impl<'a> RequestRecord<'a> {
         }
         let fields = self.decode_as(Op::Check, &mut Request::check(b"", b""))?;
         GatewayCall::read(self.op, fields).ok_or(Status::BAD_GATEWAY_CALL)
+    }
+
+    /// Whether the record is a request that a middleware forwards.
+    #[inline]
+    pub fn is_middleware_call(&self) -> bool {
+        self.op == OP_MIDDLEWARE
+    }
+
+    /// Decodes the request of a middleware, which is a record of `frame`.
+    ///
+    /// # Errors
+    /// The record has another operation or an unknown flag, or see [`Status::BAD_GATEWAY_CALL`].
+    pub fn decode_middleware_call(
+        &self,
+        frame: &RequestFrame<'_>,
+    ) -> Result<MiddlewareRequest<'a>, Status> {
+        if !self.is_middleware_call() {
+            return Err(Status::UnsupportedOp);
+        }
+        if frame.len() > MIDDLEWARE_RECORDS_MAX {
+            return Err(Status::BAD_GATEWAY_CALL);
+        }
+        let mut added = Request::check(b"", b"");
+        let fields = self.decode_as(Op::Check, &mut added)?;
+        read_request(added, fields).ok_or(Status::BAD_GATEWAY_CALL)
     }
 
     /// Overwrites `request`, and returns the fields after the costs.

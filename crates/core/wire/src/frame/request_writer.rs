@@ -4,12 +4,15 @@ use limiter::internals::unknown_variant;
 use limiter::{Op, Request, ReservationId, ReserveOptions, Settlement};
 
 use super::header::{FrameKind, FrameWriter};
+use super::middleware::request_fields;
 use super::reservation::{reserve_fields, settlement_fields};
 use super::{
     CHECK_DETAILS, CHECKS_MAX, EXTRA_HEADERS, FORWARDED_REPLY_BYTES_MAX, FRAME_BYTES_MAX,
-    GatewayCall, HEADER_BYTES, MAX_WAIT_DEFAULT, NeededWait, OP_FORWARD, OP_REPORT, OP_RESERVE,
-    REQUEST_RECORD_BYTES, WAIT_TRAILER_BYTES, WriteError, reply_bytes_max_with,
+    GatewayCall, HEADER_BYTES, MAX_WAIT_DEFAULT, MIDDLEWARE_BYTES_MAX, NeededWait, OP_FORWARD,
+    OP_MIDDLEWARE, OP_REPORT, OP_RESERVE, REQUEST_RECORD_BYTES, RESERVATION_BYTES_MAX,
+    WAIT_TRAILER_BYTES, WriteError, reply_bytes_max,
 };
+use crate::forwarded::MiddlewareRequest;
 
 /// The padded size of a frame that requests header values. It leaves room for the details and
 /// header values of about ten limits, and still fits in one Ethernet packet.
@@ -21,7 +24,8 @@ const HEADERS_PADDED_BYTES: usize = 1_400;
 pub struct RequestWriter<'b> {
     frame: FrameWriter<'b>,
     wants_headers: bool,
-    reserves: usize,
+    /// The room that the reply may need for reservations and tokens.
+    extra_bytes: usize,
     has_forwarded: bool,
     needed_wait: Option<NeededWait>,
     is_padded: bool,
@@ -35,7 +39,7 @@ impl<'b> RequestWriter<'b> {
         Self {
             frame: FrameWriter::new(out, FrameKind::Request, id),
             wants_headers: false,
-            reserves: 0,
+            extra_bytes: 0,
             has_forwarded: false,
             needed_wait: None,
             is_padded: false,
@@ -100,7 +104,7 @@ impl<'b> RequestWriter<'b> {
     ) -> Result<(), WriteError> {
         let fields = reserve_fields(&request.costs, options, self.wants_headers);
         self.record(OP_RESERVE, request, max_wait_us, &fields)?;
-        self.reserves += 1;
+        self.extra_bytes += RESERVATION_BYTES_MAX;
         Ok(())
     }
 
@@ -132,6 +136,21 @@ impl<'b> RequestWriter<'b> {
         let fields = call.to_fields().ok_or(WriteError::TooLong)?;
         self.record(op, &Request::check(b"", b""), None, &fields)?;
         self.has_forwarded |= op == OP_FORWARD;
+        Ok(())
+    }
+
+    /// Appends the request of a middleware.
+    ///
+    /// # Errors
+    /// See [`WriteError`]. The frame is unchanged.
+    pub fn middleware_call(
+        &mut self,
+        request: &MiddlewareRequest<'_>,
+        max_wait_us: Option<u32>,
+    ) -> Result<(), WriteError> {
+        let fields = request_fields(request).ok_or(WriteError::TooLong)?;
+        self.record(OP_MIDDLEWARE, &request.added, max_wait_us, &fields)?;
+        self.extra_bytes += MIDDLEWARE_BYTES_MAX;
         Ok(())
     }
 
@@ -197,7 +216,7 @@ impl<'b> RequestWriter<'b> {
             let reply_bytes = if self.has_forwarded {
                 FORWARDED_REPLY_BYTES_MAX
             } else {
-                reply_bytes_max_with(self.checks(), self.reserves)
+                reply_bytes_max(self.checks()) + self.extra_bytes
             };
             self.frame.pad(reply_bytes + NeededWait::notice_bytes(self.needed_wait));
             self.frame.pad(self.copied_bytes);

@@ -144,7 +144,7 @@ pub(super) fn read_settled(fields: &mut ByteReader<'_>, is_accepted: bool) -> Op
 }
 
 /// Rounds up, because 0 has its own meaning. The field holds 49 days, which any node cuts anyway.
-fn ttl_bytes(ttl_ns: u128) -> [u8; 4] {
+pub(super) fn ttl_bytes(ttl_ns: u128) -> [u8; 4] {
     u32::try_from(ttl_ns.div_ceil(1_000_000)).unwrap_or(u32::MAX).to_le_bytes()
 }
 

@@ -4,6 +4,7 @@ mod bounds;
 mod faults;
 mod gateway;
 mod meanings;
+mod middleware;
 mod properties;
 mod reservations;
 mod vectors;

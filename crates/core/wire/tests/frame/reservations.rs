@@ -277,7 +277,7 @@ proptest! {
         });
 
         let frame = RequestFrame::decode(&bytes).unwrap();
-        prop_assert_eq!((frame.len(), frame.reserves()), (2, 1));
+        prop_assert_eq!((frame.len(), frame.extra_bytes()), (2, 53));
         for record in frame.records() {
             match record.decode_reservation_call().unwrap() {
                 ReservationCall::Reserve { request: read, options: read_options, extra } => {
@@ -321,14 +321,14 @@ proptest! {
         writer.pad_for_reply().finish();
         let request = RequestFrame::decode(&request).unwrap();
         prop_assert!(request.covers_reply());
-        prop_assert_eq!(request.bytes_len(), 20 + 193 * request.len() + 53 * request.reserves());
+        prop_assert_eq!(request.bytes_len(), 20 + 193 * request.len() + request.extra_bytes());
 
         let name = "n".repeat(LIMIT_NAME_BYTES_MAX);
         let decision = decision(&name, vec![verdict("a"); 9]);
         let reserved = Reserved::new(decision, reservation(1, &[7; COSTS_MAX]));
         let (mut bytes, bytes_max) = (Vec::new(), request.bytes_len() + spare_bytes);
         let mut writer = ReplyWriter::bounded(&mut bytes, 1, request.len(), bytes_max)
-            .with_reserves(request.reserves());
+            .with_extra_bytes(request.extra_bytes());
         for is_reserve in &are_reserves {
             match is_reserve {
                 true => writer.reserved(&reserved, None, Some(&[per_key()])),

@@ -5,7 +5,7 @@ use jiff::civil::{Date, DateTime};
 use jiff::tz::Offset;
 use limiter::{BillingDay, Calendar, CalendarSpan};
 
-use crate::date::{dates, time_of_day};
+use crate::date::{dates, time_of_day, with_plain_spaces};
 
 const UNREADABLE: &str =
     "this is no billing day; write a day from 1 to 31, or a date such as `2026-03-15`";
@@ -57,6 +57,7 @@ pub(super) enum BillingStart {
 
 impl BillingStart {
     pub(super) fn parse(cell: &str) -> Result<Self, &'static str> {
+        let cell = &*with_plain_spaces(cell);
         let whole = cell.strip_suffix(".0").or(cell.strip_suffix(",0")).unwrap_or(cell);
         if let Ok(number) = whole.parse() {
             return Self::from_number(number);
@@ -136,6 +137,8 @@ mod tests {
             "15.03.2024",
             "15/03/2024",
             "3/15/2024 11:30:00 PM",
+            "3/15/2024 11:30:00\u{202f}PM",
+            "15\u{a0}Mar\u{2009}2024",
             "March 15, 2024",
             "Mar 15 2024",
             "Friday, March 15, 2024",

@@ -259,7 +259,14 @@ impl TableReader<'_> {
             Some(id) => *id,
             None => self.add_plan(cells)?,
         };
-        let id = self.with_billing_day(id, line, value_of(day))?;
+        let billed = self.with_billing_day(id, line, value_of(day));
+        let is_paused = matches!(self.builder.plan(id).quota, Quota::Deny | Quota::Unlimited);
+        let (id, fault) = match billed {
+            Ok(billed) => (billed, None),
+            // A start skips a bad row, which must not lift a suspension.
+            Err(fault) if is_paused => (id, Some(fault)),
+            Err(fault) => return Err(fault),
+        };
         match self.builder.add_row(key.as_bytes(), id) {
             Ok(is_new) => self.lines.extend(is_new.then_some(line)),
             Err(CustomerError::Conflict { row }) => {
@@ -273,7 +280,7 @@ impl TableReader<'_> {
         }
         let bare = bare_key(key.as_bytes()).filter(|_| self.limit.key() == "{key}");
         self.bare_rows.extend(bare.map(|key| (line, key, id)));
-        Ok(())
+        fault.map_or(Ok(()), Err)
     }
 
     /// The variant of the plan `id` whose periods begin on the day in `cell`.
@@ -286,21 +293,16 @@ impl TableReader<'_> {
         if cell.is_empty() {
             return Ok(id);
         }
+        let start = BillingStart::parse(cell).map_err(|why| Fault::at(BILLING, why))?;
         let own = self.builder.plan(id);
         let is_paused = matches!(own.quota, Quota::Deny | Quota::Unlimited);
         let (name, quota) =
             if is_paused { self.resumed(own) } else { (own.name.as_ref(), &own.quota) };
         let Some(calendar) = billing_calendar(quota) else { return Ok(id) };
-        let start = BillingStart::parse(cell);
-        if start.is_ok_and(|it| it.depends_on_zone(calendar)) {
+        if start.depends_on_zone(calendar) {
             self.unzoned_line.get_or_init(|| line);
         }
-        let day = match start.and_then(|it| it.day_in(calendar)) {
-            Ok(day) => day,
-            // Such a row needs no day, and exports write `cancelled` or `n/a` there.
-            Err(_) if is_paused => return Ok(id),
-            Err(why) => return Err(Fault::at(BILLING, why)),
-        };
+        let day = start.day_in(calendar).map_err(|why| Fault::at(BILLING, why))?;
         if let Some(known) = self.billed.get(&(id, day)) {
             return Ok(*known);
         }

@@ -158,7 +158,7 @@ fn a_row_that_counts_nothing_keeps_its_billing_period() {
                 customers = 'c.csv'\ncolumns.billing_day = 'day'\nplan = [\
                 { name = 'year', limit = '900 per calendar-year' }, \
                 { name = 'month', limit = '90 per calendar-month' }, { name = 'off', deny = true }]";
-    let table = |row| format!("key,day,plan,limit\nann,15,{row}\nbob,cancelled,off,\n");
+    let table = |row| format!("key,day,plan,limit\nann,15,{row}\nbob,,off,\n");
     let plan = |row| plan(file, table(row).as_bytes()).unwrap();
     let check = Request::check(b"", b"ann").with_cost(10);
     for paused in ["month,deny", "month,unlimited", ",deny", "off,"] {
@@ -473,5 +473,16 @@ fn a_time_without_a_zone_gets_a_warning_if_the_zone_decides_its_day() {
         assert_eq!(warnings("UTC", cell), [""; 0]);
         assert_eq!(warnings(zone, "2026-03-15 12:00"), [""; 0]);
         assert_eq!(warnings(zone, "2026-03-15T02:10:00Z"), [""; 0]);
+    }
+}
+
+#[test]
+fn an_unreadable_billing_day_is_an_error_in_every_row() {
+    let file = "[[limit]]\nname = 'api'\nalgorithm = 'fixed-window'\nlimit = '5 per calendar-month'\n\
+                customers = 'c.csv'\ncolumns.billing_day = 'day'\n";
+    for quota in ["", "deny", "unlimited"] {
+        let table = format!("key,day,limit\nann,03/04/2026,{quota}\n");
+        let Err(error) = plan(file, table.as_bytes()) else { panic!("`{quota}` is accepted") };
+        assert!(error.to_string().contains("line 2"), "{error}");
     }
 }

@@ -2,6 +2,7 @@
 
 use std::cmp::{Ordering, Reverse};
 use std::collections::{HashMap, HashSet};
+use std::time::Duration;
 
 use compact::{CompactSort, SortedMap, SortedSet};
 use limiter::internals::{Rule, plans_of, unknown_variant};
@@ -9,7 +10,8 @@ use limiter::{CalendarSpan, CustomerPlan, CustomerTable, Plan, Quota, Window};
 
 use super::configured;
 use super::lists::{ListChange, Lists};
-use crate::display::count;
+use super::loss::has_other_window;
+use crate::display::{count, duration};
 use crate::file::Config;
 use crate::fit::{describe_price, describe_settings};
 use crate::table::key_override::describe_override;
@@ -110,6 +112,10 @@ pub(super) fn changes<'p>(old: &'p Plan, config: &'p Config) -> Vec<LimitChange<
         found.compare_customers(before, after);
         found.compare_named_plans((old, before), (new, after));
         found.compare_shadows(is_shadow(old, before), is_shadow(new, after));
+        // Nobody waits for a shadow limit, and another id means fresh buckets.
+        if is_shadow(new, after) || before.id() != after.id() {
+            found.longest_wait = Duration::ZERO;
+        }
         // The first of two equally specific overrides decides.
         let index = before.at().override_index;
         if index.is_some() && index < previous_index {
@@ -170,15 +176,22 @@ struct Differences {
     details: Vec<String>,
     /// How each new amount compares with the old one.
     trends: SortedSet<Ordering>,
+    /// The largest [`wait_after_lowering`] of any quota.
+    longest_wait: Duration,
 }
 
 impl Differences {
+    fn note_quotas(&mut self, old: &Quota, new: &Quota) {
+        self.trends.extend(trends(old, new));
+        self.longest_wait = self.longest_wait.max(wait_after_lowering(old, new));
+    }
+
     fn compare_quotas(&mut self, old: &Rule, new: &Rule) {
         let [old, new] = [old, new].map(Rule::unlisted_quota);
         let [before, after] = [old, new].map(describe_override);
         if before != after {
             self.details.push(format!("{before} -> {after}"));
-            self.trends.extend(trends(old, new));
+            self.note_quotas(old, new);
         }
     }
 
@@ -239,7 +252,7 @@ impl Differences {
             let (old_quota, before) = describe_plan(old, from);
             let (new_quota, after) = describe_plan(new, to);
             if before != after || old_quota != new_quota {
-                self.trends.extend(trends(old_quota, new_quota));
+                self.note_quotas(old_quota, new_quota);
                 moves.push((customers, format!("{before} -> {after}")));
             }
         }
@@ -266,7 +279,7 @@ impl Differences {
                         .map_or_else(lacking, |it| (&it.quota, describe_named_plan(rule, it)))
                 });
             if before != after {
-                self.trends.extend(trends(old_quota, new_quota));
+                self.note_quotas(old_quota, new_quota);
                 self.details.push(format!("{before} -> {after}"));
             }
         }
@@ -279,12 +292,20 @@ impl Differences {
         }
     }
 
-    fn into_change<'p>(self, name: &'p str, lists: Vec<ListChange<'p>>) -> Option<LimitChange<'p>> {
+    fn into_change<'p>(
+        mut self,
+        name: &'p str,
+        lists: Vec<ListChange<'p>>,
+    ) -> Option<LimitChange<'p>> {
         let change = match BOTH_WAYS.map(|it| self.trends.contains(&it)) {
             [true, false] => Change::Tightens,
             [false, true] => Change::Loosens,
             _ => Change::Changes,
         };
+        if !self.longest_wait.is_zero() {
+            let wait = duration(self.longest_wait);
+            self.details.push(format!("a key that has used the larger quota waits up to {wait}"));
+        }
         let differs = !self.details.is_empty() || !lists.is_empty();
         differs.then_some(LimitChange { name, change, details: self.details, lists })
     }
@@ -325,6 +346,32 @@ fn trends(old: &Quota, new: &Quota) -> [Ordering; 2] {
     let [old_burst, old_count, old_period] = amounts(old).map(u128::from);
     let [new_burst, new_count, new_period] = amounts(new).map(u128::from);
     [new_burst.cmp(&old_burst), (new_count * old_period).cmp(&(old_count * new_period))]
+}
+
+/// How long a key that has used all of `old` is denied under a smaller quota `new` of the same algorithm.
+/// Another algorithm or window begins with a fresh quota.
+fn wait_after_lowering(old: &Quota, new: &Quota) -> Duration {
+    let ([used, ..], [capacity, count, period_ns]) = (amounts(old), amounts(new));
+    if used <= capacity || old.algorithm() != new.algorithm() || has_other_window([old, new]) {
+        return Duration::ZERO;
+    }
+    let period = Duration::from_nanos(period_ns);
+    match new {
+        // Its debt is at most one burst, and the next check needs a further unit.
+        Quota::TokenBucket { .. } | Quota::LeakyBucket { .. } => {
+            let units = (used - capacity).min(capacity) + 1;
+            let ns = (u128::from(units) * u128::from(period_ns)).div_ceil(count.into());
+            Duration::from_nanos(u64::try_from(ns).unwrap_or(u64::MAX))
+        }
+        // The usage of one window still has weight in the next.
+        Quota::SlidingWindow { .. } => 2 * period,
+        // A month or a year may have a day more than its usual length.
+        Quota::FixedWindow { window: Window::Calendar(_), .. } if period_ns >= 30 * DAY_NS => {
+            period + Duration::from_nanos(DAY_NS)
+        }
+        Quota::FixedWindow { .. } | Quota::SlidingLog { .. } => period,
+        _ => Duration::ZERO,
+    }
 }
 
 /// The burst, and the rate as a count and its period in nanoseconds.

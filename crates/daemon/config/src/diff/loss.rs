@@ -232,7 +232,7 @@ impl<'p> ChangedLimit<'p> {
     }
 }
 
-fn has_other_window([old, new]: [&Quota; 2]) -> bool {
+pub(super) fn has_other_window([old, new]: [&Quota; 2]) -> bool {
     old != new && window_of(old).zip(window_of(new)).is_some_and(|(old, new)| old != new)
 }
 

@@ -188,8 +188,7 @@ pub(super) fn describe_accuracy(
     let price = leeway.price(profile.members, burst);
     if price > 0 && worst_found::has_worst_found(burst) {
         let [of_shares, _] = worst_found::worst_overshoot(profile.members, burst);
-        let of_other_copies = burst.saturating_mul(profile.members as u64 - 1);
-        let sum = count(price.saturating_add(of_shares).min(ceiling).min(of_other_copies), "unit");
+        let sum = count(price.saturating_add(of_shares).min(ceiling), "unit");
         let label = std::mem::take(&mut found[0].0);
         let words =
             format!("about {sum} above burst + rate x t with the price of {price}; without it:");

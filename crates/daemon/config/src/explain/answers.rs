@@ -8,7 +8,6 @@ use super::ExplainedRule;
 use super::accuracy::Deployment;
 use super::quota::describe_quota;
 use super::worst_found::estimated_overshoot;
-use crate::ceiling::excess_of_skipped;
 use crate::syntax::value::{show_rate, show_time};
 use crate::warnings::Capacity;
 
@@ -72,11 +71,8 @@ impl ExplainedRule<'_> {
         if self.event.is_some() {
             return format!("{of_all_copies} at once, {attack}{edge}");
         }
-        let skippable = if cluster.member.wait_for_late_peers { 0 } else { profile.skippable() };
-        let of_skipped = excess_of_skipped(capacity).saturating_mul(skippable as u64);
-        let most_with = |overshoot: u64| {
-            capacity.saturating_add(overshoot).saturating_add(of_skipped).min(of_all_copies)
-        };
+        let skips = !cluster.member.wait_for_late_peers;
+        let most_with = |overshoot| profile.most_at_once(self.leeway, capacity, overshoot, skips);
         if let Some(ceiling) = profile.ceiling(self.leeway, self.quota) {
             return format!("{} at once, {attack}", most_with(ceiling));
         }

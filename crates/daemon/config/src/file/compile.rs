@@ -45,7 +45,9 @@ fn compile(
     let list = limits.iter().map(ParsedLimit::to_limit).collect();
     let plan =
         Plan::compile_with_conflicts(list, unmatched, &mut |it| conflicts.accepts(it, limits));
-    plan.map_err(|error| report_plan_error(&error, limits, problems)).ok()
+    let plan = plan.map_err(|error| report_plan_error(&error, limits, problems)).ok()?;
+    super::long_quotas::check(&plan, limits, problems);
+    Some(plan)
 }
 
 /// Adds the limits that the Redis and Envoy listeners need, with a warning about the latter.

@@ -6,7 +6,7 @@ use compact::SortedMap;
 use limiter::Plan;
 use limiter::internals::Lists;
 use toml::Spanned;
-use wire::forwarded::{RequestReader, Source};
+use wire::forwarded::{HeaderList, RequestReader, Source};
 use wire::path::Paths;
 
 use super::needs::LimitNeeds;
@@ -45,6 +45,8 @@ pub struct LiveSettings {
     pub envoy: DescriptorMappings,
     /// Reads the requests that gateways forward.
     pub request: RequestReader,
+    /// The headers that `request` reads.
+    pub header_list: HeaderList,
     /// The `status` of each limit that has another than 429, by the limit's name.
     pub denial_statuses: SortedMap<String, u16>,
     /// See [`Self::counts_denial`].
@@ -86,7 +88,9 @@ impl LiveSettings {
         let request = request.cloned().unwrap_or_default();
         let needs = LimitNeeds::of(plan, lists, &request, &denial_statuses);
         let request = with_gateway_attributes(request, plan);
-        Self { request, denial_statuses, own_denials: OwnDenials::of(plan), needs, ..self }
+        let header_list = HeaderList::of(&request);
+        let own_denials = OwnDenials::of(plan);
+        Self { request, header_list, denial_statuses, own_denials, needs, ..self }
     }
 
     /// The notice about [`Self::blank_ban_file`].

@@ -5,6 +5,7 @@
 mod bundle;
 mod compile;
 mod live;
+mod long_quotas;
 mod needs;
 mod own_denials;
 mod read;
@@ -26,6 +27,7 @@ use wire::path::Paths;
 pub use self::bundle::Bundle;
 use self::compile::{divide_and_compile, serves_envoy, with_listener_limits};
 pub use self::live::LiveSettings;
+pub use self::long_quotas::DAY_NS_MIN;
 pub use self::needs::LimitNeeds;
 pub use self::read::{
     load, open_table, read, read_customers, read_customers_from, read_list, read_table,
@@ -349,7 +351,7 @@ fn read_document(
     let unmatched = read_unmatched(&mut top, problems);
     let live = LiveSettings::read(&mut top, problems);
     let paths = read_paths(&mut top, problems);
-    let (listen, cluster) = read_listen_and_cluster(&mut top, file, node, problems);
+    let (mut listen, cluster) = read_listen_and_cluster(&mut top, file, node, problems);
     let fleet = read_fit_limits(&mut top, cluster.as_ref(), lines.text(), problems);
     let memory = top.take_section("memory", &MEMORY, problems);
     let memory = memory.map(|section| read_memory(section, problems)).unwrap_or_default();
@@ -362,6 +364,7 @@ fn read_document(
     let admin = top.take_section("admin", &ADMIN, problems);
     let admin = admin.and_then(|section| read_admin(section, folder, &node.name, problems));
     let access = read_access(&mut top, (folder, &node.name), &listen, problems);
+    listen.open_unix_beside_ports(&access);
     let mappings = top.take_sections("envoy", &ENVOY, problems).unwrap_or_default();
     let envoy = read_mappings(mappings, problems);
     let sections = top.take_sections("limit", &LIMIT, problems).unwrap_or_default();

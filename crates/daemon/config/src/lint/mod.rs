@@ -12,6 +12,7 @@ mod idle;
 mod listed;
 mod node;
 mod omission;
+mod queues;
 mod readings;
 mod tiers;
 mod values;
@@ -48,6 +49,7 @@ pub(crate) fn for_policy(
     warnings.extend(values::warnings(&policy));
     warnings.extend(idle::warnings(&policy));
     warnings.extend(node::warnings(&policy));
+    warnings.extend(queues::warnings(&policy));
     warnings.extend(tiers::warnings(&policy));
     let more = warnings.len().saturating_sub(WARNINGS_MAX);
     warnings.truncate(WARNINGS_MAX);

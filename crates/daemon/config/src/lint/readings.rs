@@ -16,7 +16,7 @@ use super::{Budget, Fault, LintedLimit, Policy};
 
 /// Ends each message about such a path.
 pub(crate) const WRITE_PATHS: &str = "or write `paths = \"as-sent\"` at the top of the file if \
-    `/v1/auth`, Envoy's descriptors or HAProxy with Lua must match it as it is, and otherwise \
+    `/v1/auth` or Envoy's descriptors must match it as it is, and otherwise \
     `paths = \"normal\"`";
 
 /// What a gateway's check of the path `sent` has in its key and its attributes.

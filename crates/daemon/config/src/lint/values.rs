@@ -12,7 +12,7 @@ use super::{LintedLimit, Policy, about, has_bucket};
 use crate::syntax::error::{proposed, quoted};
 use crate::syntax::section::nearest;
 use crate::table::request::{OWN_ATTRIBUTES_MAX, RESERVED_NAMES};
-use crate::unmatchable::{is_folded_segment, never_read, short_scheme, unfolded};
+use crate::unmatchable::{never_read, short_scheme};
 
 const HOST: &str = "host";
 
@@ -149,10 +149,6 @@ fn of_values(
     if let Some(field) = limit.key_fields.first() {
         let mut keys = conditions.keys.iter().map(|it| String::from_utf8_lossy(it));
         add("keys", field, keys.find_map(|it| of_value(field, &it)));
-        if policy.request.is_some_and(|it| is_folded_segment(limit.limit, it)) {
-            let mut keys = conditions.keys.iter().map(|it| String::from_utf8_lossy(it));
-            add("keys", field, keys.find_map(|it| unfolded(&it)).map(String::from));
-        }
     }
     faults
 }

@@ -23,7 +23,7 @@ enum SecretList {
 }
 
 /// Returns `line` with a `*` for each character of a key. `before` is the text above the line.
-pub(super) fn hide_keys(before: &str, line: &str) -> String {
+pub(crate) fn hide_keys(before: &str, line: &str) -> String {
     // A list begins at the last line that names a setting or a table.
     let first = before.lines().rev().find(|it| begins_item(it)).filter(|_| !begins_item(line));
     let mut list = first.filter(|it| !is_closed(it)).and_then(last_list);

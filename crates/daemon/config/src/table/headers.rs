@@ -24,13 +24,14 @@ pub(crate) fn read_headers(top: &mut ConfigSection<'_, '_>, problems: &mut Probl
             Some(dialect) if dialects.has(dialect) => {
                 format!("`headers` has `{text}` twice; drop one")
             }
-            Some(dialect) if dialects.has(dialect.conflicting()) => format!(
-                "`{text}` and `{}` give the same headers another meaning; choose one",
-                dialect.conflicting().as_str()
-            ),
             Some(dialect) => {
-                dialects = dialects.with(dialect);
-                continue;
+                let is_conflict = |it: &Dialect| dialects.has(*it) && it.conflicts_with(dialect);
+                let Some(other) = Dialect::ALL.into_iter().find(is_conflict) else {
+                    dialects = dialects.with(dialect);
+                    continue;
+                };
+                let other = other.as_str();
+                format!("`{text}` and `{other}` give the same headers another meaning; choose one")
             }
         };
         problems.add(&word.span(), problem);
@@ -78,7 +79,6 @@ mod tests {
         for dialect in Dialect::ALL {
             let line = format!("headers = \"{}\"", dialect.as_str());
             assert_eq!(read(&line), Ok(Dialects::NONE.with(dialect)));
-            assert_eq!(dialect.conflicting().conflicting(), dialect);
         }
     }
 

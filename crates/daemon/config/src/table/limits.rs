@@ -177,7 +177,7 @@ pub(crate) struct ParsedLimit<'v> {
     pub(crate) undivided_quotas: Vec<Quota>,
     /// See [`LimitSettings::fitted_hosts`].
     pub(crate) fitted_hosts: Option<usize>,
-    customers: Option<CustomerSettings>,
+    pub(crate) customers: Option<CustomerSettings>,
 }
 
 impl ParsedLimit<'_> {
@@ -409,6 +409,7 @@ fn read_limit<'v>(
         .with_selector(selector)
         .with_key(key)
         .with_sent_attributes(request.into_iter().flat_map(|it| it.attributes.keys().cloned()))
+        .with_case_sensitive_paths(request.is_some_and(|it| it.has_case_sensitive_paths))
         .with_unit(unit.unwrap_or(DEFAULT_UNIT))
         .with_overrides(overrides);
     limit = ipv6_prefix.into_iter().fold(limit, Limit::with_ipv6_prefix);

@@ -8,10 +8,12 @@ use std::path::{Path, PathBuf};
 use client::internals::Environment;
 use toml::Spanned;
 
+use super::access::AccessConfig;
 use super::unix::{
-    DEFAULT_UNIX_MODE, GROUP_READ_WRITE, UnixSocket, check_unix_path, default_unix_path,
-    read_group, read_mode,
+    DEFAULT_UNIX_MODE, GROUP_READ_WRITE, OPEN_UNIX_MODE, UnixSocket, check_unix_path,
+    default_unix_path, read_group, read_mode,
 };
+use crate::rights::Right;
 use crate::syntax::error::{Problems, quoted};
 use crate::syntax::schema::{Schema, Setting, hash};
 use crate::syntax::section::ConfigSection;
@@ -141,6 +143,20 @@ impl Listen {
         ])
     }
 
+    /// Opens the unix sockets to all local users, if a port gives those users the same rights anyway.
+    /// A gateway that cannot open its socket would let every request pass.
+    pub(crate) fn open_unix_beside_ports(&mut self, access: &AccessConfig) {
+        let is_local = |it: &SocketAddr| !is_exposed(*it) || it.ip().is_unspecified();
+        // Only HTTP serves what the right `read` allows, and one of the sockets speaks HTTP.
+        let has_port = self.http.iter().any(is_local)
+            || (!access.anonymous.has(Right::Read)
+                && self.udp.iter().chain(&self.tcp).any(is_local));
+        let is_open = has_port && access.callers.is_empty() && access.anonymous.has(Right::Check);
+        if let Some(unix) = self.unix.as_mut().filter(|it| is_open && !it.is_mode_written) {
+            unix.mode = OPEN_UNIX_MODE;
+        }
+    }
+
     /// Whether `setting` has a TCP address, with or without TLS.
     pub(crate) fn has_port(&self, setting: &str) -> bool {
         self.plain_ports().chain(self.tls.ports()).any(|(name, _)| name == setting)
@@ -257,6 +273,7 @@ impl RawListen {
             }
         };
         let mode = self.mode.unwrap_or(DEFAULT_UNIX_MODE);
+        let is_mode_written = self.mode.is_some();
         let group = self.group;
         let has_unix = path.is_some();
         let mut open = |name: &str, written: Option<Spanned<RawPorts>>| {
@@ -292,7 +309,13 @@ impl RawListen {
                 spoe: spoe.1,
                 metrics: metrics.tls,
             },
-            unix: path.map(|path| UnixSocket { path, private_folder, mode, group }),
+            unix: path.map(|path| UnixSocket {
+                path,
+                private_folder,
+                mode,
+                is_mode_written,
+                group,
+            }),
         };
         let has_port = listen.has_port("tcp") || listen.has_port("http");
         if listen.udp.is_empty() && !has_port && listen.unix.is_none() {

@@ -10,8 +10,10 @@ use crate::syntax::error::{Problems, quoted};
 use crate::syntax::section::ConfigSection;
 use crate::syntax::value::{check_mode, parse_mode};
 
-/// The default permissions of the unix sockets.
+/// The default permissions of the unix sockets, unless a port serves all local users anyway.
 pub const DEFAULT_UNIX_MODE: u32 = 0o600;
+/// The permissions that admit all local users.
+pub(super) const OPEN_UNIX_MODE: u32 = 0o666;
 
 const SEQPACKET_EXTENSION: &str = "seq";
 const HTTP_EXTENSION: &str = "http";
@@ -36,6 +38,8 @@ pub struct UnixSocket {
     pub private_folder: Option<PathBuf>,
     /// Permissions of the sockets, at most 0o777.
     pub mode: u32,
+    /// Whether the file has `unix_mode`.
+    pub is_mode_written: bool,
     /// The group that owns the sockets, if one is set.
     pub group: Option<String>,
 }

@@ -58,14 +58,16 @@ fn the_most_allows_for_each_member_that_can_be_skipped() {
         let text = answers(&accepted(&file(peers, cluster, limit)));
         text.lines().nth(1).unwrap().to_owned()
     };
-    assert!(most(3, "", "rate = '1000/h';overdraft = 0").starts_with("at most 3000 at once"));
+    assert!(most(3, "", "rate = '1000/h';overdraft = 0").starts_with("at most 2000 at once"));
+    assert!(most(5, "", "rate = '1000/h'").starts_with("at most 3000 at once"));
+    assert!(most(5, "", "rate = '5/15m'").starts_with("at most 9 at once"));
     // The ceiling is 3,427, and seven members can be late.
     assert!(
         most(16, "wait_for_late_peers = true", "rate = '1000/h';overdraft = 0")
             .starts_with("at most 4427 ")
     );
     assert!(most(16, "", "rate = '1000/h';overdraft = 0").starts_with("at most 7927 "));
-    assert!(most(2, "", "rate = '1000/h';overdraft = 0").starts_with("at most 1901 "));
+    assert!(most(2, "", "rate = '1000/h';overdraft = 0").starts_with("at most 1500 "));
 
     let log = "algorithm = 'sliding-log';limit = '1000 per 1h'";
     let estimates = ["wait_for_late_peers = true", ""].map(|cluster| {

@@ -19,7 +19,7 @@ fn each_setting_that_differs_is_named_once() {
     let line = |line: &str| format!("{MEMBER}{line}\n");
     for (before, after, needs_restart) in [
         (String::new(), "[listen]\nudp = \"127.0.0.1:7\"\n".to_owned(), "listen.udp"),
-        (String::new(), "[listen]\nhttp = false\n".to_owned(), "listen.http"),
+        (String::new(), "[listen]\nhttp = \"127.0.0.1:7\"\n".to_owned(), "listen.http"),
         (String::new(), "[listen]\nunix = \"other.sock\"\n".to_owned(), "listen.unix"),
         (String::new(), "[listen]\nunix_mode = 0o660\n".to_owned(), "listen.unix_mode"),
         (String::new(), "[listen]\nredis = true\n".to_owned(), "listen.redis"),

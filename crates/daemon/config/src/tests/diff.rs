@@ -131,6 +131,33 @@ fn a_limit_tightens_or_loosens_only_if_burst_and_rate_agree() {
 }
 
 #[test]
+fn a_lowered_quota_says_how_long_a_key_can_wait() {
+    let wait = |old: &str, new: &str| {
+        let (changes, _) = compare(&accepted(&file(old, &[])), &accepted(&file(new, &[])));
+        changes[0].split_once("waits up to ").map(|(_, wait)| wait.to_owned())
+    };
+    let windows = |algorithm| {
+        [1_000, 100].map(|it| format!("algorithm = '{algorithm}';limit = '{it} per 1h'"))
+    };
+    for ([old, new], expected) in [
+        (["rate = '1000/h'", "rate = '100/h'"].map(String::from), Some("1 h 1 min")),
+        (["rate = '109/h'", "rate = '100/h'"].map(String::from), Some("6 min")),
+        (["rate = '100/h'", "rate = '1000/h'"].map(String::from), None),
+        (["rate = '1000/h'", "rate = '100/h';shadow = true"].map(String::from), None),
+        (["rate = '1000/h'", "rate = '100/h';key = '{ip}'"].map(String::from), None),
+        (
+            ["1000/d", "100/min"].map(|it| format!("algorithm = 'fixed-window';limit = '{it}'")),
+            None,
+        ),
+        (windows("fixed-window"), Some("1 h")),
+        (windows("sliding-window"), Some("2 h")),
+        (windows("sliding-log"), Some("1 h")),
+    ] {
+        assert_eq!(wait(&old, &new).as_deref(), expected, "{old} -> {new}");
+    }
+}
+
+#[test]
 fn settings_lose_usage_only_if_they_select_other_buckets() {
     let cluster = format!("[cluster];{}", CLUSTER_LINES.join(";"));
     for (old, new, expected) in [
@@ -230,7 +257,7 @@ fn customers_keep_usage_between_plans_but_not_in_an_override() {
     assert_eq!(compare(&old, &with_table(&["keys = 'k1'"], "k1,pro,\n")).1, ["a moved k1"]);
     let rows: String = (1..=13).map(|n| format!("k{n},,{n}/h\n")).collect();
     let (changes, _) = compare(&old, &with_table(&[], &rows));
-    assert!(changes[0].ends_with("; 3 customers: other changes"), "{changes:?}");
+    assert!(changes[0].contains("; 3 customers: other changes; a key"), "{changes:?}");
 }
 
 #[test]

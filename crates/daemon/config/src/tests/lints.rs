@@ -81,7 +81,7 @@ fn warns_of_values_that_the_node_never_reads() {
         key = '{route}:{id}'; endpoint = '/p/{id}'
         key = '{route}' => has no source
         key = '{id}'; endpoint = '/p/{id}'; attributes.id = '7' => fills only the key
-        key = '{id}'; endpoint = '/p/{id}'; keys = 'Acme' => counts in lower case
+        key = '{id}'; endpoint = '/p/{id}'; keys = 'Acme'
         match.key = ['Bearer secret*', 'secret*'] => scheme
         keys = ['a', 'basic secret'] => scheme
         [ban]; keys = ['Bearer secret', 'secret'] => scheme
@@ -264,5 +264,20 @@ fn an_entry_with_a_scheme_is_an_error_except_in_the_limits_that_a_node_has_writt
         assert!(line == Some(text.lines().count()) && message.contains("write only KEY"), "{text}");
         assert!(!refused(&text).to_string().contains("secret"), "{text}");
         parse_written(&text, Path::new("c"), &node("a")).unwrap();
+    }
+}
+
+#[test]
+fn warns_of_two_queues_of_which_only_one_is_exact() {
+    let queue = "algorithm = 'leaky-bucket'; queue = true; rate = '9/s'; burst = 90";
+    for (settings, warns) in [
+        ("Q; exact = true & Q", true),
+        ("Q & Q", false),
+        ("Q; exact = true & Q; exact = true", false),
+        ("Q; exact = true; endpoint = '/a' & Q; endpoint = '/b'", false),
+        ("Q; exact = true & Q; shadow = true", false),
+    ] {
+        let warnings = accepted(&limits(&settings.replace('Q', queue))).warnings.concat();
+        assert_eq!(warnings.contains("set `exact = true` in both"), warns, "{settings}");
     }
 }

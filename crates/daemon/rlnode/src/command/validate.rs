@@ -1,10 +1,11 @@
 //! `rlnode validate [FILE]`: checks a configuration without starting a node.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
-use config::Config;
 use config::display::count;
+use config::{Config, DAY_NS_MIN};
+use serving::disk::storage::{StoragePlace, check_secret};
 use serving::host::credentials;
 use serving::node::access::{Access, AccessSource};
 
@@ -12,9 +13,6 @@ use super::config_file::FILE_HELP;
 use super::run::warn_of_host_name;
 use super::{Console, load_config};
 use crate::exit::Exit;
-
-/// The shortest day of a time zone.
-const DAY_NS_MIN: u64 = 23 * 3_600_000_000_000;
 
 /// Check a configuration file and its certificates
 #[derive(Debug, Args)]
@@ -42,8 +40,10 @@ impl ValidateArgs {
                 warn_of_host_name(&mut config, self.node.as_deref());
                 let warnings = config.warnings.iter().map(ToString::to_string);
                 let checked = config.cluster.as_ref().map(|it| credentials::validate(&it.member));
-                let checked =
-                    checked.into_iter().chain([Access::validate(&AccessSource::of(&config))]);
+                let checked = checked.into_iter().chain([
+                    Access::validate(&AccessSource::of(&config)),
+                    check_stored_usage(&config, &file).map(|()| Vec::new()),
+                ]);
                 let (of_files, error) = match checked.collect::<Result<Vec<_>, _>>() {
                     Ok(warnings) => (warnings.concat(), None),
                     Err(error) => (Vec::new(), Some(error)),
@@ -79,7 +79,14 @@ impl ValidateArgs {
     }
 }
 
-/// Warns, once for each limit, of the overrides whose usage of a day or more depends on their conditions.
+/// Fails if the cluster secret of `config` would drop what this host has stored as a standalone node.
+fn check_stored_usage(config: &Config, file: &Path) -> Result<(), String> {
+    let both = config.cluster.as_ref().zip(StoragePlace::of_command(config, file));
+    both.map_or(Ok(()), |(cluster, place)| check_secret(&place.path, &cluster.member.tls))
+}
+
+/// Warns, once for each limit, of the overrides whose usage of a day or more depends on their conditions. The
+/// file is valid, so their limits are shorter.
 fn unnamed_overrides(config: &Config) -> impl Iterator<Item = String> {
     let rules = config.plan.rules().chunk_by(|a, b| a.at().limit == b.at().limit);
     let limits = config.plan.limits().iter().zip(rules).zip(&config.limit_settings);

@@ -62,6 +62,8 @@ const AUDIT_FLUSH_TIMEOUT: Duration = Duration::from_millis(300);
 /// Time for the last write of the journal. It takes milliseconds, unless the disk hangs or the
 /// first copy of a large store is incomplete.
 const STORAGE_FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
+/// The journal has all usage that is this much older than its last frame.
+const STORAGE_STEP_NS_MAX: u64 = 30_000_000_000;
 
 /// Runs the node until it receives SIGTERM or SIGINT, or another process has replaced it. Without a `source`, it never reloads,
 /// and stores nothing.
@@ -194,7 +196,10 @@ impl RunningServer {
         let Assembled { node, identity, restored } =
             assemble(config, storage, &mut bound, inheritance).await?;
         if predecessor.is_none() && !is_sealed(&node) {
-            node.limiter().saver().note_incomplete();
+            // The step that wrote the last frame may have been cut short.
+            let age_ns =
+                restored.age_ns.map_or(u64::MAX, |ns| ns.saturating_add(STORAGE_STEP_NS_MAX));
+            node.limiter().saver().note_interruption(clock::unix_ns().saturating_sub(age_ns));
         }
         if let Some(folder) = &folder {
             seal::remove(folder);
@@ -365,7 +370,8 @@ async fn close_files(node: &Node, owed: OwedTakes) -> bool {
 }
 
 fn is_sealed(node: &Node) -> bool {
-    let folder = node.storage().and_then(Storage::working_folder);
+    let storage = node.storage().filter(|it| it.status().damaged_files == 0);
+    let folder = storage.and_then(Storage::working_folder);
     folder.is_some_and(|it| seal::is_intact(it, clock::unix_ms()))
 }
 

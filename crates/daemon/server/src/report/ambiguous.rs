@@ -98,7 +98,7 @@ fn summary(cause: Cause) -> &'static str {
     }
 }
 
-/// A forwarded request gets 400, and a check of the older recipes is denied.
+/// A forwarded request gets 400, and a check of `/v1/auth` or Envoy's descriptors is denied.
 fn effect(is_shadow: bool) -> &'static str {
     if is_shadow { "would not pass once the shadow limits are enforced" } else { "did not pass" }
 }

@@ -137,17 +137,17 @@ impl UsagePage {
             node.limiter().usage_reader(&query.limit_name).filter(|it| it.rule().is_exact());
         let buckets = |reader: UsageReader<'_>| {
             let (keys, _) = keys_of(node, query, &reader).ok()?;
-            Some(keys.iter().map(|key| reader.bucket_of(&key.request)).collect())
+            Some(keys.iter().flat_map(|key| reader.buckets_of(&key.request)).collect())
         };
         reader.and_then(buckets).unwrap_or_default()
     }
 
     /// Reads the page of `query`. It changes and counts nothing, but may wait for a reload. The node
-    /// `has_forgotten` a member if that has lately vanished without leaving.
+    /// `misses_hosts` if a member has lately vanished without leaving, or a host of `peers` is absent.
     ///
     /// # Errors
     /// See [`UsageError`].
-    pub fn of(node: &Node, query: &UsageQuery, has_forgotten: bool) -> Result<Self, UsageError> {
+    pub fn of(node: &Node, query: &UsageQuery, misses_hosts: bool) -> Result<Self, UsageError> {
         let reader = node.limiter().usage_reader(&query.limit_name).ok_or(UsageError::NoLimit)?;
         let rule = reader.rule();
         if query.previous && !rule.has_calendar() {
@@ -157,8 +157,7 @@ impl UsagePage {
         let is_secret = query.keys.is_none() && reader.plan().counts_by_secret(rule);
         let lacks_members = !rule.is_exact()
             && !rule.is_per_node()
-            && (has_forgotten
-                || matches!(node.freshness(), Freshness::Split | Freshness::Starting));
+            && (misses_hosts || matches!(node.freshness(), Freshness::Split | Freshness::Starting));
         let members = lacks_members.then_some(Omission::Members);
         let period = if query.previous { ListedPeriod::Previous } else { ListedPeriod::Current };
         let now_ns = node.clock().now_ns();

@@ -362,6 +362,7 @@ async fn peek_or_refund(State(node): State<Arc<Node>>, op: Op, request: HttpRequ
     }
     check.op = op;
     check.details = true;
+    use_segments(&node, &mut check);
     let last_plans = add_last_plans(&node, &mut check);
     // Only an exact limit makes these wait.
     let submitted = routes::submit(&node, node.clock().now_ns(), &check, MAX_WAIT_MAX);
@@ -399,6 +400,21 @@ fn add_last_plans(node: &Node, check: &mut ParsedCheck) -> SortedMap<String, Str
         .attributes
         .extend(plans.iter().map(|(name, plan)| (name.clone().into(), plan.clone().into())));
     plans.into_iter().collect()
+}
+
+/// Gives `check` the spelling under which requests with its key in their path have counted, if any have.
+fn use_segments(node: &Node, check: &mut ParsedCheck) {
+    let request = check.to_request();
+    if request.validate().is_err() {
+        return;
+    }
+    let segments = node.limiter().segments_in_use(node.clock().now_ns(), &request);
+    drop(request);
+    for (name, value) in &mut check.attributes {
+        if let Some((_, segment)) = segments.iter().find(|it| it.0.as_bytes() == name) {
+            value.clone_from(segment);
+        }
+    }
 }
 
 /// The subject of a listed ban or override, with the field names that the commands accept.

@@ -34,11 +34,12 @@ pub(super) async fn usage(State(node): State<Arc<Node>>, request: Request) -> Re
         return ProblemDetails::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string())
             .into_response();
     }
-    let has_forgotten =
-        node.member_report().await.is_some_and(|it| !it.status.forgotten.is_empty());
+    let report = node.member_report().await;
+    let misses_hosts =
+        report.is_some_and(|it| !it.status.forgotten.is_empty() || !it.status.absent.is_empty());
     // A page takes longer than a check may wait for a worker thread.
     let read =
-        tokio::task::spawn_blocking(move || match UsagePage::of(&node, &query, has_forgotten) {
+        tokio::task::spawn_blocking(move || match UsagePage::of(&node, &query, misses_hosts) {
             Ok(page) => Json(page).into_response(),
             Err(error) => {
                 let status = match error {

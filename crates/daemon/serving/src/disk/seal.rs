@@ -18,6 +18,8 @@ const AGE_MS_MAX: u64 = 15 * 60_000;
 /// Seals the journal in `folder` at `unix_ms`.
 pub fn write(folder: &Path, unix_ms: u64) -> io::Result<()> {
     let content = format!("{unix_ms} {}", journal_end(folder)?);
+    // The start cannot have removed the former seal if the disk was read-only then.
+    remove(folder);
     let mut options = OpenOptions::new();
     let mut file = options.write(true).create_new(true).mode(FILE_MODE).open(folder.join(FILE))?;
     file.write_all(content.as_bytes())?;
@@ -62,6 +64,13 @@ mod tests {
         assert_eq!(ages.map(|ms| is_intact(folder.path(), 5 + ms)), [true, true, false]);
         remove(folder.path());
         assert!(!is_intact(folder.path(), 5));
+    }
+
+    #[test]
+    fn a_seal_replaces_one_that_no_start_has_removed() {
+        let folder = sealed();
+        write(folder.path(), 3 * AGE_MS_MAX).unwrap();
+        assert!(is_intact(folder.path(), 3 * AGE_MS_MAX));
     }
 
     #[test]

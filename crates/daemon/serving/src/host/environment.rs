@@ -46,9 +46,11 @@ pub fn boot_id() -> Option<[u8; 16]> {
 }
 
 /// Returns the folder that the service manager has made for lasting files. systemd separates several
-/// with colons.
+/// with colons, and sorts them by name. So a new one may come first, and the one with a node's files wins.
 pub fn state_directory() -> Option<PathBuf> {
-    std::env::split_paths(&raw("STATE_DIRECTORY")?).find(|it| !it.as_os_str().is_empty())
+    let all = raw("STATE_DIRECTORY")?;
+    let named = std::env::split_paths(&all).filter(|it| !it.as_os_str().is_empty());
+    named.min_by_key(|it| !it.join("usage").exists())
 }
 
 /// Collects the values from which the node and the commands derive the default socket paths.

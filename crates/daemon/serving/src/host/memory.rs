@@ -1,7 +1,7 @@
 //! Finds how much memory the process may use: the machine's, or less in a container or a service.
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::Path;
 use std::sync::LazyLock;
 
 use member::internals::control_group_folders;
@@ -17,14 +17,38 @@ pub fn limit_bytes() -> u64 {
         let system = rustix::system::sysinfo();
         let machine = u128::from(system.totalram) * u128::from(system.mem_unit);
         let machine = u64::try_from(machine).unwrap_or(u64::MAX);
+        // A container may not see the group that limits it. lxcfs then shows that limit as the machine's memory.
+        let shown = field(Path::new("/proc/meminfo"), "MemTotal:").map(|kib| kib << 10);
         // Without `/proc`, as in a bare chroot, only the machine's memory is known.
         let groups = control_group_folders("memory").unwrap_or_default();
-        least_limit(&groups).map_or(machine, |limit| limit.min(machine))
+        groups.iter().flat_map(|it| limits_of(it)).chain(shown).fold(machine, u64::min)
     });
     *BYTES
 }
 
-fn least_limit(groups: &[PathBuf]) -> Option<u64> {
-    let files = groups.iter().flat_map(|group| LIMIT_FILES.map(|name| group.join(name)));
-    files.filter_map(|file| fs::read_to_string(file).ok()?.trim().parse().ok()).min()
+fn limits_of(group: &Path) -> impl Iterator<Item = u64> {
+    let read = |name| fs::read_to_string(group.join(name)).ok()?.trim().parse().ok();
+    // Version 1 also names the least limit of all parents.
+    let inherited = field(&group.join("memory.stat"), "hierarchical_memory_limit");
+    LIMIT_FILES.into_iter().filter_map(read).chain(inherited)
+}
+
+/// The number that follows `name` at the start of a line in `file`.
+fn field(file: &Path, name: &str) -> Option<u64> {
+    let text = fs::read_to_string(file).ok()?;
+    text.lines().find_map(|line| line.strip_prefix(name)?.split_whitespace().next()?.parse().ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_group_of_version_1_has_the_limit_of_a_parent_that_it_cannot_see() {
+        let group = tempfile::tempdir().unwrap();
+        fs::write(group.path().join("memory.limit_in_bytes"), "9223372036854771712\n").unwrap();
+        let stat = "cache 5\nhierarchical_memory_limit 402653184\nhierarchical_memsw_limit 1\n";
+        fs::write(group.path().join("memory.stat"), stat).unwrap();
+        assert_eq!(limits_of(group.path()).min(), Some(384 << 20));
+    }
 }

@@ -446,6 +446,7 @@ mod tests {
     async fn nothing_stays_bound_when_one_address_fails() {
         let directory = tempfile::tempdir().expect("a directory");
         let unix = UnixSocket {
+            is_mode_written: true,
             path: directory.path().join("n.sock"),
             private_folder: None,
             mode: 0o600,

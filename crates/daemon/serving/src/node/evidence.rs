@@ -11,7 +11,7 @@ use compact::SortedMap;
 use limiter::Request;
 use limiter::internals::forwarded_addresses;
 use parking_lot::Mutex;
-use wire::forwarded::{RawRequest, RequestReader};
+use wire::forwarded::{MiddlewareRequest, RawRequest, RequestReader};
 
 use super::awaited::AwaitedAttributes;
 use super::labels::ListenerKind;
@@ -67,7 +67,7 @@ impl Relayed {
     fn of(reader: &RequestReader, request: &RawRequest<'_>) -> Option<Self> {
         let address = reader.address_of(request);
         // A gateway on a unix socket has no address for its callers, so they share one.
-        let counted = forwarded_addresses(&address).next().flatten();
+        let counted = forwarded_addresses(&address).next().flatten().or(request.claimed_address());
         let counted = counted.unwrap_or(IpAddr::from([0; 4]));
         let is_named = |name: &[u8], wanted: &str| name.eq_ignore_ascii_case(wanted.as_bytes());
         let lines = request.headers.iter().filter(|it| is_named(it.0, "x-forwarded-for"));
@@ -109,12 +109,20 @@ impl Evidence {
         &self,
         reader: &RequestReader,
         request: &RawRequest<'_>,
+        middleware: Option<&MiddlewareRequest<'_>>,
         listener: ListenerKind,
     ) {
         if !self.is_sample_full.load(Ordering::Relaxed) {
-            self.inspect(reader, request, listener);
+            let has_key = request.has_added_key()
+                || middleware
+                    .is_some_and(|it| !it.added.key.is_empty() || !it.key_header.is_empty());
+            self.inspect(reader, request, has_key, listener);
         }
         self.awaited.note(|name| {
+            if let Some(middleware) = middleware {
+                let mut attributes = middleware.added.attributes.iter();
+                return attributes.any(|(it, value)| *it == name && !value.is_empty());
+            }
             let mut added =
                 request.added.iter().filter(|(_, value)| !value.trim_ascii().is_empty());
             added.any(|(it, _)| it.strip_prefix(b"attr.") == Some(name))
@@ -161,7 +169,13 @@ impl Evidence {
     }
 
     #[cold]
-    fn inspect(&self, reader: &RequestReader, request: &RawRequest<'_>, listener: ListenerKind) {
+    fn inspect(
+        &self,
+        reader: &RequestReader,
+        request: &RawRequest<'_>,
+        has_added_key: bool,
+        listener: ListenerKind,
+    ) {
         self.has_endpoints.store(true, Ordering::Relaxed);
         self.note_target(&[request.method, request.target].join(&b' '));
         // Over HTTP, only `ip_header` gives an address that `X-Forwarded-For` lacks. The gateway has
@@ -176,7 +190,7 @@ impl Evidence {
         }
         sample.requests += 1;
         sample.relayed.extend(relayed);
-        sample.with_added_key += u64::from(request.has_added_key());
+        sample.with_added_key += u64::from(has_added_key);
         self.is_sample_full.store(sample.requests >= SAMPLE_LEN as u64, Ordering::Relaxed);
     }
 

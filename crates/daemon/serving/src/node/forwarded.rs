@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use axum::http::StatusCode;
-use config::Dialect;
+use config::{Dialect, LiveSettings};
 use limiter::internals::{
-    ATTRIBUTES_MAX, Ambiguity, CheckedReadings, Objection, Quotas, Readings, ResponsePart,
-    SlotAnswer, WantedReport,
+    ATTRIBUTES_MAX, Ambiguity, CheckedReadings, Objection, Quotas, Readings, Reserving,
+    ResponsePart, SlotAnswer, WantedReport,
 };
-use limiter::{Answer, Decision, Request, Reservation, Reserved, Wait};
-use wire::forwarded::RawRequest;
+use limiter::{Answer, Decision, Freshness, Reason, Request, Reservation, Reserved, Verdict, Wait};
+use wire::forwarded::{MiddlewareRequest, RawRequest, ResponseStatus};
 use wire::frame::HEADER_VALUES_BYTES_MAX;
 use wire::problem::ABOUT_BLANK;
 
@@ -17,7 +17,6 @@ use super::ambiguous::Cause;
 use super::check::wait_of;
 use super::headers::{RateLimitHeaders, rate_limit_headers};
 use super::labels::{CheckOutcome, ListenerFault, ListenerKind};
-use super::response_status::ResponseStatus;
 use super::{LOG_TARGET, Node, Submission, Undecided};
 use crate::host::log::Throttle;
 
@@ -47,12 +46,23 @@ pub struct GatewayAnswer<'n> {
     pub report_needs_bytes: bool,
     /// The only statuses to report, if the gateway has asked for them. Without any, all are wanted.
     pub report_statuses: Vec<u16>,
-    /// Holds the request's slots until it is released. Only a gateway that reports the end gets one.
+    /// Holds the request's slots, and the costs of a middleware that reserves, until it is settled.
     pub slots: Option<Reservation>,
     /// The label of the first enforced rule in which `slots` has a slot.
     pub(crate) slot_limit: Option<&'n str>,
-    fault: Option<Ambiguity>,
-    lacks_share: bool,
+    /// The limiter's decision, or a denial in its place if the status is 400.
+    pub(crate) decision: Decision<'n>,
+    /// When the deciding bucket becomes idle, in milliseconds of Unix time.
+    pub(crate) reset_at_ms: Option<u64>,
+    /// Why the status is 400.
+    pub(crate) fault: Option<Ambiguity>,
+}
+
+/// A forwarded request that has been read.
+struct ReadRequest<'r> {
+    raw: &'r RawRequest<'r>,
+    readings: Readings<'r>,
+    reserving: Reserving,
 }
 
 /// Whether a gateway tells the node when a response ends.
@@ -72,7 +82,7 @@ impl GatewayAnswer<'_> {
 
     /// Whether the request was denied only because the node's share did not cover it.
     pub fn lacks_share(&self) -> bool {
-        self.lacks_share
+        self.decision.lacks_share()
     }
 
     /// The body of a refusal, as `application/problem+json` of under 256 bytes. It leaves the
@@ -127,11 +137,44 @@ impl Node {
         if let Some(name) = request.unknown_addition() {
             warn_of_unknown_addition(now_ns, listener, name);
         }
-        let checked = self.check_forwarded(end, now_ns, request, listener, wait_of(max_wait));
-        Ok(checked.unwrap_or_else(|fault| {
-            self.note_objection(now_ns, listener, Objection::Enforced(fault), request);
-            Submission::Decided(self.refuse(listener, fault))
-        }))
+        if let Some(name) = request.overruled_addition() {
+            warn_of_overruled_addition(now_ns, listener, name);
+        }
+        let settings = self.settings();
+        self.evidence.note_forwarded(&settings.request, request, None, listener);
+        let reserving = match end {
+            ResponseEnd::Reported => Reserving::Slots,
+            ResponseEnd::Unknown => Reserving::Nothing,
+        };
+        let read =
+            ReadRequest { raw: request, readings: settings.request.read(request), reserving };
+        Ok(self.check_forwarded(now_ns, &settings, read, listener, wait_of(max_wait)))
+    }
+
+    /// Like [`Node::submit_forwarded`], for a middleware. Returns `None`, and spends nothing, if the
+    /// request may lack a header that the node reads.
+    pub(crate) fn submit_middleware(
+        &self,
+        now_ns: u64,
+        request: &MiddlewareRequest<'_>,
+        listener: ListenerKind,
+        max_wait: Option<Duration>,
+    ) -> Result<Option<Submission<'_, GatewayAnswer<'_>>>, Undecided> {
+        self.ensure_started(listener)?;
+        if let Err(error) = request.validate() {
+            self.count_undecided(listener, ListenerFault::BadCheck);
+            return Err(Undecided::Request(error));
+        }
+        // The same settings must judge the list and read the headers, even during a reload.
+        let settings = self.settings();
+        if request.list_id != 0 && request.list_id != settings.header_list.id() {
+            return Ok(None);
+        }
+        let raw = &request.to_raw();
+        self.evidence.note_forwarded(&settings.request, raw, Some(request), listener);
+        let readings = settings.request.read_middleware(request);
+        let read = ReadRequest { raw, readings, reserving: request.mode.reserving() };
+        Ok(Some(self.check_forwarded(now_ns, &settings, read, listener, wait_of(max_wait))))
     }
 
     /// Counts a `part` of the response to a request whose answer had this `token`.
@@ -155,21 +198,23 @@ impl Node {
 
     fn check_forwarded(
         &self,
-        end: ResponseEnd,
         now_ns: u64,
-        request: &RawRequest<'_>,
+        settings: &LiveSettings,
+        ReadRequest { raw: request, mut readings, reserving }: ReadRequest<'_>,
         listener: ListenerKind,
         wait: Duration,
-    ) -> Result<Submission<'_, GatewayAnswer<'_>>, Ambiguity> {
-        let settings = self.settings();
-        if let Some(name) = request.overruled_addition() {
-            warn_of_overruled_addition(now_ns, listener, name);
-        }
-        self.evidence.note_forwarded(&settings.request, request, listener);
-        let mut readings = settings.request.read(request);
-        readings.details =
+    ) -> Submission<'_, GatewayAnswer<'_>> {
+        readings.details |=
             settings.headers.has(Dialect::RateLimit06) || settings.own_denials.are_counted();
-        let checked = self.check_readings(end, now_ns, &readings, self.engine.may_defer(wait))?;
+        let may_defer = self.engine.may_defer(wait);
+        let checked = match self.limiter().reserve_readings(now_ns, &readings, reserving, may_defer)
+        {
+            Ok(checked) => checked,
+            Err(fault) => {
+                self.note_objection(now_ns, listener, Objection::Enforced(fault), request);
+                return Submission::Decided(self.refuse(listener, fault));
+            }
+        };
         let CheckedReadings { answer, quotas, mut report, shadow_ambiguity, slot_limit, .. } =
             checked;
         if !request.wants_statuses {
@@ -186,18 +231,27 @@ impl Node {
                 self.note_other_method(now_ns, decision, &readings, request);
             }
         };
-        Ok(match answer {
+        match answer {
+            SlotAnswer::Checked(Answer::Decided(decision)) if readings.is_peek => {
+                self.count(listener, CheckOutcome::Peek, &decision, key, wait);
+                // The request that this peek repeats has counted its own denial.
+                let report =
+                    if decision.verdict.allowed { report } else { WantedReport::default() };
+                Submission::Decided(self.answer(now_ns, decision, quotas, report))
+            }
             SlotAnswer::Checked(Answer::Decided(decision)) => {
                 self.count(listener, CheckOutcome::from_check(&decision), &decision, key, wait);
                 note_denial(&decision);
-                Submission::Decided(self.answer(now_ns, &decision, quotas, report))
+                Submission::Decided(self.answer(now_ns, decision, quotas, report))
             }
             SlotAnswer::Checked(Answer::Held(ticket)) => {
                 Submission::Deferred(self.defer(ticket, key, listener, wait))
-                    .map(|decision| self.answer(self.clock().now_ns(), &decision, quotas, report))
+                    .map(|decision| self.answer(self.clock().now_ns(), decision, quotas, report))
             }
             SlotAnswer::Reserved(answer) => {
-                self.gateway_slots.note_taken();
+                if reserving == Reserving::Slots {
+                    self.gateway_slots.note_taken();
+                }
                 let submitted = self.follow_reservation(answer, listener, key, wait);
                 if let Submission::Decided(reserved) = &submitted {
                     note_denial(&reserved.decision);
@@ -205,39 +259,24 @@ impl Node {
                 submitted.map(move |Reserved { decision, reservation, .. }| GatewayAnswer {
                     slots: reservation,
                     slot_limit,
-                    ..self.answer(self.clock().now_ns(), &decision, quotas, report)
+                    ..self.answer(self.clock().now_ns(), decision, quotas, report)
                 })
             }
-        })
-    }
-
-    #[inline]
-    fn check_readings(
-        &self,
-        end: ResponseEnd,
-        now_ns: u64,
-        readings: &Readings<'_>,
-        may_defer: bool,
-    ) -> Result<CheckedReadings<'_, SlotAnswer<'_>>, Ambiguity> {
-        if end == ResponseEnd::Reported {
-            return self.limiter().reserve_readings(now_ns, readings, may_defer);
         }
-        let checked = self.limiter().check_readings(now_ns, readings, may_defer)?;
-        Ok(checked.map(SlotAnswer::Checked))
     }
 
     fn answer<'n>(
         &'n self,
         now_ns: u64,
-        decision: &Decision<'n>,
+        decision: Decision<'n>,
         quotas: Quotas<'n>,
         report: WantedReport,
     ) -> GatewayAnswer<'n> {
         let settings = self.settings();
-        let verdict = &decision.verdict;
+        let verdict = decision.verdict;
         let dialects = settings.headers;
-        let limits = if dialects.has(Dialect::RateLimit) {
-            self.limiter().read_quotas(now_ns, quotas, decision)
+        let limits = if dialects.lists_limits() {
+            self.limiter().read_quotas(now_ns, quotas, &decision)
         } else {
             Vec::new()
         };
@@ -249,7 +288,7 @@ impl Node {
             delay: verdict.delay,
             headers: rate_limit_headers(
                 dialects,
-                decision,
+                &decision,
                 reset_at_ms,
                 &limits,
                 HEADER_VALUES_BYTES_MAX,
@@ -260,7 +299,8 @@ impl Node {
             slots: None,
             slot_limit: None,
             fault: None,
-            lacks_share: decision.lacks_share(),
+            decision,
+            reset_at_ms,
         };
         if verdict.allowed {
             // A gateway that reports only some statuses may rightly stay silent for days.
@@ -270,7 +310,7 @@ impl Node {
             return passing;
         }
         let status = settings.denial_status(verdict.limit_name);
-        if !passing.report.is_empty() && settings.counts_denial(decision) {
+        if !passing.report.is_empty() && settings.counts_denial(&passing.decision) {
             let counted =
                 self.limiter().report(now_ns, &passing.report, status, ResponsePart::Head);
             counted.expect("this limiter has just issued the token");
@@ -353,7 +393,8 @@ impl Node {
             slots: None,
             slot_limit: None,
             fault: Some(fault),
-            lacks_share: false,
+            decision: Decision::new(Verdict::uncounted("", Reason::Deny), Freshness::Alone),
+            reset_at_ms: None,
         }
     }
 }

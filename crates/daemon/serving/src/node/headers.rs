@@ -8,11 +8,13 @@ use arrayvec::ArrayVec;
 use config::{Dialect, Dialects};
 use limiter::internals::ServiceLimit;
 use limiter::{Decision, Verdict, Wait};
-use wire::ratelimit::{INTEGER_MAX, RateLimitFields};
+use wire::ratelimit::{INTEGER_MAX, RateLimitFields, Revision};
 
 const MS_PER_S: u64 = 1_000;
 /// The values of two ordinary limits fit in this.
 const VALUES_BYTES_USUAL: usize = 192;
+/// The names of one response's headers and their separators fit in this.
+const NAMES_BYTES_MAX: usize = 144;
 /// Two numbers of 15 digits, `;w=` and a separator.
 const POLICY_06_BYTES_MAX: usize = 35;
 
@@ -65,6 +67,19 @@ impl RateLimitHeaders {
         })
     }
 
+    /// Returns the lines for a middleware, which writes `Retry-After` itself.
+    pub(crate) fn to_lines(&self) -> Vec<u8> {
+        let mut lines = Vec::with_capacity(self.values.len() + NAMES_BYTES_MAX);
+        for (header, value) in self.iter().filter(|(it, _)| *it != RateLimitHeader::RetryAfter) {
+            lines.extend(header.name().bytes().map(|byte| byte.to_ascii_lowercase()));
+            lines.push(b'\n');
+            lines.extend_from_slice(value.as_bytes());
+            lines.push(b'\n');
+        }
+        lines.pop();
+        lines
+    }
+
     fn push(&mut self, header: RateLimitHeader, value: &str) {
         if !value.is_empty() {
             self.values.push_str(value);
@@ -95,7 +110,7 @@ impl RateLimitHeaders {
 /// deciding bucket becomes idle. A limit without a capacity has no headers. The lists of limits take
 /// at most `lists_bytes_max` together.
 ///
-/// Only [`Dialect::RateLimit`] needs `service_limits`, and only [`Dialect::RateLimit06`] needs the
+/// Only a dialect that [lists limits](Dialects::lists_limits) needs `service_limits`, and only [`Dialect::RateLimit06`] needs the
 /// decision's details. All times in the headers are seconds, rounded up.
 pub(crate) fn rate_limit_headers(
     dialects: Dialects,
@@ -120,8 +135,11 @@ pub(crate) fn rate_limit_headers(
             Dialect::XRateLimit | Dialect::XRateLimitDelta => {
                 headers.push_quota([Limit, Remaining, Reset], verdict, reset);
             }
-            Dialect::RateLimit => {
-                let fields = RateLimitFields::new(service_limits, lists_bytes_max);
+            Dialect::RateLimit | Dialect::RateLimit12 => {
+                let is_latest = dialect == Dialect::RateLimit12;
+                let revision = if is_latest { Revision::Draft12 } else { Revision::Draft10 };
+                let fields =
+                    RateLimitFields::in_revision(revision, service_limits, lists_bytes_max);
                 headers.push(State, &fields.state);
                 headers.push(Policy, &fields.policy);
             }

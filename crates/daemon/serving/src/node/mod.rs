@@ -36,7 +36,6 @@ mod queries;
 mod readiness;
 pub mod reloads;
 pub(crate) mod reservation;
-pub mod response_status;
 pub mod restarts;
 mod roster;
 #[cfg(any(test, feature = "scripted"))]

@@ -1,4 +1,4 @@
-//! Gives the checks of the older gateway recipes the readings of a forwarded path.
+//! Gives the checks of `/v1/auth` and Envoy's descriptors the readings of a forwarded path.
 //!
 //! Such a check counts once in each bucket that any spelling of its path selects.
 
@@ -58,7 +58,7 @@ impl OddPath {
 }
 
 /// What the gateway says that its application's router ignores.
-pub(crate) fn ignored_by<'r>(request: &Request<'r>) -> Option<&'r [u8]> {
+fn ignored_by<'r>(request: &Request<'r>) -> Option<&'r [u8]> {
     let attribute = request.attributes.iter().find(|(name, _)| *name == PATH_IGNORES.as_bytes());
     attribute.map(|(_, value)| *value)
 }

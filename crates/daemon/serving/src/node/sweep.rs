@@ -1,6 +1,6 @@
 //! Decides when the limiter drops idle entries and ends what has expired.
 //!
-//! A round over all tables has [`PARTS_PER_ROUND`] parts, and one is due every [`PART_INTERVAL`].
+//! A round over all tables has `PARTS_PER_ROUND` parts, and one is due every `PART_INTERVAL`.
 //! A part of nearly empty tables costs less than a wake-up. The task therefore works ahead while
 //! that is cheap, and sleeps until the first part that it has left. An empty node wakes once a
 //! second. No work piles up during a sleep, so a flood of keys meets no long sweep.

@@ -7,12 +7,13 @@
 //! is `period` ticks.
 //!
 //! A window's end is fixed on the monotonic clock when it begins. The wall clock only positions the
-//! next window, so a clock step never erases usage.
+//! next window, so a clock step never erases usage. A calendar later [follows](wrong_clock) a step that has lasted.
 
 mod count;
 mod finished;
 mod former_periods;
 mod span;
+mod wrong_clock;
 
 pub(crate) use self::count::{WindowCount, WindowPart};
 use self::span::{CachedWindow, WindowSpan};

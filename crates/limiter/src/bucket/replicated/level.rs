@@ -77,6 +77,12 @@ impl ReplicatedBucket<'_> {
         self.common_level() - i128::from(self.unreplicated_ticks())
     }
 
+    /// The ticks of the common level that `group` leaves to the missing members.
+    pub(crate) fn left_to_missing(&self, group: &GroupView) -> i128 {
+        let level = self.common_level().max(0);
+        level - group.quota(self.parameters, level, self.id.hash)
+    }
+
     pub(crate) fn unreplicated_ticks(&self) -> i64 {
         self.usage.unreplicated.as_ref().map_or(0, |it| it.ticks)
     }

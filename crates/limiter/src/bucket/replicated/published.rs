@@ -58,6 +58,11 @@ impl ReplicatedBucket<'_> {
                 when,
                 ..empty
             }));
+            // A peer with a wrong clock takes the latest window for the current one.
+            let latest = out[first..].iter().map(|it| it.when).max();
+            if parameters.has_calendar() && latest.is_some_and(|it| it < when) {
+                out.push(empty);
+            }
         } else {
             let unreplicated =
                 saturated(i128::from(self.unreplicated_ticks()) - self.unpublished_ticks());

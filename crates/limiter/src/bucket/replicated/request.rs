@@ -7,7 +7,7 @@ use crate::bucket::earmark::{CheckTurn, PlaceId};
 use crate::bucket::local::{BucketDenial, BucketReading, Committed};
 use crate::bucket::share::Share;
 use crate::bucket::ticks::saturated;
-use crate::model::{Op, Reason, Wait};
+use crate::model::{Op, Reason, Wait, When};
 
 impl ReplicatedBucket<'_> {
     /// Returns why this node may not spend `cost` units, if it may not. The reason is `Limit` if
@@ -105,9 +105,23 @@ impl ReplicatedBucket<'_> {
             self.schedule(share, false);
             share.spend(parameters.signed_ticks(units));
         }
+        if units > 0 && share.has_overdraft() {
+            let unpublished = self.unpublished().max(0).unsigned_abs();
+            self.peers.advise_flush(self.id, parameters, unpublished, self.missing());
+        }
         let is_clipped = op == Op::Debit && units < saturated(cost.into());
         // An admitted check has got its whole cost, even if the maximum debt has cut the charge.
         Committed { units: if op == Op::Check { cost } else { units.unsigned_abs() }, is_clipped }
+    }
+
+    /// Lets a queue stay busy for the `unused` time too. Its peers get only the whole units of that.
+    #[cold]
+    pub(crate) fn leave_unused(&mut self, share: &mut Share, unused: Wait) {
+        let ticks = self.parameters.flow(unused.to_ns());
+        let units = self.spend(self.whole_units(ticks));
+        self.charge(ticks - self.parameters.signed_ticks(units), When::Untimed);
+        self.schedule(share, false);
+        share.spend(ticks);
     }
 
     /// Spends or returns the units of `op`, and returns how many. They are negative for a return.

@@ -2,6 +2,7 @@
 
 use super::level::ReplicatedBucket;
 use crate::algorithm::{Algorithm, Count, Counter, Now};
+use crate::bucket::hot::HotState;
 use crate::bucket::local::BucketDenial;
 use crate::bucket::share::Share;
 use crate::bucket::spent::Spent;
@@ -13,9 +14,18 @@ impl ReplicatedBucket<'_> {
     #[inline(always)]
     pub(super) fn limit_denial(&self, share: &Share, cost: u64) -> BucketDenial {
         // This denial may overload the bucket. The first unit can then go to another node.
-        let may_overload = cost == 1 && !share.is_by_level() && share.can_overload(self.parameters);
+        let has_ranks = !share.is_by_level() || self.has_ranks_at_one_unit();
+        let may_overload = cost == 1 && has_ranks && share.can_overload(self.parameters);
         let own_unit = if may_overload { self.until_own_unit(share) } else { Wait::ZERO };
         self.denial_until_refill(share, cost, own_unit)
+    }
+
+    /// Whether an earlier denial lets the ranks decide again once a unit has refilled. The level of a small
+    /// burst decides alone only below that.
+    #[inline]
+    fn has_ranks_at_one_unit(&self) -> bool {
+        self.usage.hot.as_ref().is_some_and(HotState::has_recent_denial)
+            && !self.sampling().is_by_level(self.parameters, self.parameters.ticks(1))
     }
 
     /// The denial that lasts until the group has `cost` units, and at least for `least`.

@@ -28,7 +28,7 @@ const DEBT_REFILL_PART: i128 = 4;
 /// In a partition, a sample may take this fraction of the group's quota. Later checks of its key count exactly.
 const QUOTA_PART: u64 = 4;
 /// A key with less than this fraction of its burst left is at its limit.
-const SPENT_PART: i128 = 16;
+pub(in crate::bucket) const SPENT_PART: i128 = 16;
 /// A kept debt has this many binary places of a unit, so that it outlasts a change of the ticks.
 pub(super) const DEBT_BITS: u32 = 32;
 

@@ -18,6 +18,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use siphasher::sip::SipHasher13;
 
+pub(super) use self::level::SPENT_PART;
 pub(crate) use self::level::{CommonWeight, LevelSampling};
 use self::level::{DEBT_BITS, SampledLevel};
 use super::parameters::Parameters;

@@ -165,7 +165,7 @@ impl Share {
     #[inline(always)]
     fn earned(&self, parameters: &Parameters) -> i128 {
         // In a small bucket, the single units are nearly all that there is.
-        if is_small(parameters, self.reach) {
+        if is_small(parameters.capacity(), self.reach) {
             return 0;
         }
         let (own, peers) = self.demand;
@@ -271,9 +271,9 @@ pub(crate) fn has_plenty(parameters: &Parameters, missing: u64, unseen: u32, nod
         .is_some_and(|it| missing <= it * parameters.per_unit())
 }
 
-/// Whether the bucket has fewer than two units for each of `nodes`.
-fn is_small(parameters: &Parameters, nodes: usize) -> bool {
-    parameters.capacity() < 2 * nodes as u64
+/// Whether a `capacity` has fewer than two units for each of `nodes`.
+pub(super) fn is_small(capacity: u64, nodes: usize) -> bool {
+    capacity < 2 * nodes as u64
 }
 
 #[inline]

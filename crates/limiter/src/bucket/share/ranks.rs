@@ -40,8 +40,7 @@ impl Share {
     fn rotates(&self, parameters: &Parameters) -> bool {
         // Nodes that disagree about the order spend a unit twice. A level repays that, but a small
         // limit cannot afford it, unless its overdraft has that price already.
-        let is_large =
-            parameters.capacity() >= LARGE_BURST_MIN && !is_small(parameters, self.reach);
+        let is_large = parameters.capacity() >= LARGE_BURST_MIN && !self.has_only_ranks(parameters);
         let is_affordable =
             parameters.level().is_some() && (is_large || parameters.leeway.overdraft > 0);
         self.has_recent_denial && is_affordable && self.can_overload(parameters)
@@ -60,7 +59,7 @@ impl Share {
 
     /// Whether demand earns no share in this bucket.
     pub(super) fn has_only_ranks(&self, parameters: &Parameters) -> bool {
-        is_small(parameters, self.reach)
+        is_small(parameters.capacity(), self.reach)
     }
 
     /// Whether even one unit needs an earmark, because an acknowledgement may not earn it.
@@ -68,6 +67,6 @@ impl Share {
         // A level that refills a unit per node in one interval is not worth the messages.
         let is_slow = parameters.level().is_none() || self.refills_slowly(parameters);
         let is_low = !self.has_free(parameters.ticks(self.reach as u64));
-        self.reach > 1 && (is_small(parameters, self.reach) || (is_low && is_slow))
+        self.reach > 1 && (self.has_only_ranks(parameters) || (is_low && is_slow))
     }
 }

@@ -106,10 +106,11 @@ pub(super) fn past_omissions(
     now: Now,
 ) -> Vec<Omission> {
     let oldest_ns = now.unix_ns.saturating_sub(parameters.lifetime_ns());
-    let from_ns = period.map_or(oldest_ns, |it| it.start_ms.saturating_mul(MS));
+    let to_ns = |it: PeriodUsage| it.start_ms.saturating_mul(MS)..it.end_ms.saturating_mul(MS);
+    let period_ns = period.map_or(oldest_ns..u64::MAX, to_ns);
     let applies = |omission: &Omission| {
         !matches!(omission, Omission::Start | Omission::Moved) || parameters.has_calendar()
     };
     let is_listed = rule.owner_of(hash) == BucketOwner::Listed;
-    rule.coverage().omissions_from((hash, is_listed), from_ns).filter(applies).collect()
+    rule.coverage().omissions(hash, is_listed, &period_ns).filter(applies).collect()
 }

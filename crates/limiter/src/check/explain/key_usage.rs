@@ -46,6 +46,21 @@ pub struct KeyReport<'p> {
     pub omissions: Vec<Omission>,
 }
 
+impl KeyReport<'_> {
+    /// Adds up two buckets of a key. The more used one says how the key stands.
+    fn joined(self, other: Self) -> Self {
+        let (mut sum, rest) =
+            if other.usage.used > self.usage.used { (other, self) } else { (self, other) };
+        sum.usage.used = sum.usage.used.saturating_add(rest.usage.used);
+        if let Some((period, rest)) = sum.period.as_mut().zip(rest.period) {
+            period.used = period.used.saturating_add(rest.used);
+        }
+        sum.former.extend(rest.former);
+        rest.omissions.into_iter().for_each(|it| add_once(&mut sum.omissions, it));
+        sum
+    }
+}
+
 /// What decides the checks of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyStanding {
@@ -123,10 +138,13 @@ impl UsageReader<'_> {
     ) -> KeyReport<'_> {
         let (rule, hash) = self.find(request);
         let mut report = self.read_bucket(now_ns, (rule, hash), period);
+        for hash in self.state.hasher.hash_spellings(rule.id, &rule.template, request) {
+            report = report.joined(self.read_bucket(now_ns, (rule, hash), period));
+        }
         if let Some(standing) = self.listed(now_ns, request) {
             report.usage.standing = standing;
             if standing == KeyStanding::Unlimited && report.period.is_some() {
-                report.omissions.push(Omission::Exempt);
+                add_once(&mut report.omissions, Omission::Exempt);
             }
         }
         report
@@ -143,14 +161,17 @@ impl UsageReader<'_> {
 
     /// Returns the bucket of `key`, which is the value of the limit's one `{name}`.
     pub fn bucket(&self, key: &[u8]) -> BucketId {
-        self.bucket_of(&self.rule().template.request_of(key))
+        let (rule, hash) = self.find(&self.rule().template.request_of(key));
+        BucketId { rule_number: rule.rule_number, hash }
     }
 
-    /// Returns the bucket of the key in `request`. An exact one must be
-    /// [refreshed](crate::Limiter::ask_leader) before it is read.
-    pub fn bucket_of(&self, request: &Request<'_>) -> BucketId {
+    /// Returns the buckets of the key in `request`: its own, and those of its spellings in a path.
+    /// Exact ones must be [refreshed](crate::Limiter::ask_leader) before they are read.
+    pub fn buckets_of(&self, request: &Request<'_>) -> impl Iterator<Item = BucketId> + use<> {
         let (rule, hash) = self.find(request);
-        BucketId { rule_number: rule.rule_number, hash }
+        let of_segments = self.state.hasher.hash_spellings(rule.id, &rule.template, request);
+        let rule_number = rule.rule_number;
+        std::iter::once(hash).chain(of_segments).map(move |hash| BucketId { rule_number, hash })
     }
 
     fn find(&self, request: &Request<'_>) -> (&Rule, u64) {
@@ -231,8 +252,8 @@ impl UsageReader<'_> {
         let period = PeriodUsage::of(&bucket.record.usage, parameters, period, shard.now);
         let mut omissions = past_omissions((rule, hash), parameters, period, shard.now);
         // A sampled level is full again within a minute, so its past does not matter.
-        if shard.sampling(parameters).debt > 0 && !omissions.contains(&Omission::Flood) {
-            omissions.push(Omission::Flood);
+        if shard.sampling(parameters).debt > 0 {
+            add_once(&mut omissions, Omission::Flood);
         }
         // The leader stores no plan. If the limit itself counts nothing, only a named plan can have spent this.
         let has_unknown_plan = rule.is_remote
@@ -246,7 +267,7 @@ impl UsageReader<'_> {
         let is_exempt = usage.standing == KeyStanding::Unlimited
             && (bucket.record.own.is_some() || rule.leaves_out(hash));
         if is_exempt && period.is_some() {
-            omissions.push(Omission::Exempt);
+            add_once(&mut omissions, Omission::Exempt);
         }
         KeyReport { usage, period, former, omissions }
     }
@@ -259,5 +280,11 @@ impl UsageReader<'_> {
             Listing::Allowed => KeyStanding::Unlimited,
             Listing::Banned(_) => KeyStanding::Denied,
         })
+    }
+}
+
+fn add_once(omissions: &mut Vec<Omission>, omission: Omission) {
+    if !omissions.contains(&omission) {
+        omissions.push(omission);
     }
 }

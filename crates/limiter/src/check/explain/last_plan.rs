@@ -5,6 +5,26 @@ use crate::handle::Limiter;
 use crate::model::{BucketId, Request};
 use crate::plan::{Matched, Rule};
 
+/// # Keys from the path
+impl Limiter {
+    /// Returns the attributes of a valid `request` that a path spells otherwise, each with that spelling,
+    /// if the key has a bucket under it.
+    #[doc(hidden)]
+    pub fn segments_in_use(&self, now_ns: u64, request: &Request<'_>) -> Vec<(String, Vec<u8>)> {
+        let plan = self.state.pin();
+        let hasher = &self.state.hasher;
+        let is_used = |hash| plan.lock(now_ns, hash).has_record(hash);
+        let mut found = Vec::new();
+        for rule in plan.matched(request, &mut Matched::new()) {
+            let hash_of = |it: &[_]| hasher.hash_spelling(rule.id, &rule.template, request, it);
+            let mut spellings = rule.template.spellings_of(request).into_iter();
+            let used = spellings.find(|it| hash_of(it).is_some_and(is_used)).into_iter().flatten();
+            found.extend(used.map(|(name, segment)| (name.to_owned(), segment)));
+        }
+        found
+    }
+}
+
 /// # Named plans
 impl Limiter {
     /// Returns the plan attributes that a valid `request` lacks, each with the plan that its buckets have. A full bucket

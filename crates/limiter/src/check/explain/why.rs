@@ -6,6 +6,7 @@ use std::sync::Arc;
 use crate::check::context::Stages;
 use crate::check::intent::{Intent, RuleMatch, RuleMatches};
 use crate::check::refusal::is_worth_waiting;
+use crate::check::rule_check::align_queues;
 use crate::check::verdicts::{Verdicts, verdict};
 use crate::handle::Limiter;
 use crate::model::{BucketId, BucketState, Decision, Op, Request, RequestError, Verdict};
@@ -179,10 +180,14 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
     ) -> Trial<'l> {
         let mut results = Vec::new();
         let may_wait = self.with_locks(intent, matches, |locked, rule_checks| {
+            let mut all_counted = Vec::new();
             for rule_check in &mut *rule_checks {
-                let RuleMatch { rule, hash, .. } = rule_check.matched;
-                let counted = rule_check.probe(locked, true);
+                all_counted.push(rule_check.probe(locked, true));
                 rule_check.test(locked);
+            }
+            align_queues(locked, rule_checks);
+            for (rule_check, counted) in rule_checks.iter_mut().zip(all_counted) {
+                let RuleMatch { rule, hash, .. } = rule_check.matched;
                 rule_check.shorten_wait(locked);
                 let name = self.state.names.get(rule.name_at);
                 let delay = rule_check.queue_delay(locked);

@@ -90,7 +90,9 @@ impl Limiter {
         let mut all = Vec::new();
         let mut by_limit: Vec<_> = plan.limits().iter().map(|_| Vec::new()).collect();
         for request in requests {
-            let listing = listing_of(request);
+            let is_limited =
+                selection.listing.is_none() && stages.exempt_proxy(readings, request).is_some();
+            let listing = listing_of(request).filter(|_| !is_limited);
             for (route, &(endpoint, is_literal)) in routes.iter().zip(&routers) {
                 let index = all.len();
                 all.push(Reading {

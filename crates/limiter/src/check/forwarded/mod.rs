@@ -4,3 +4,4 @@
 pub(crate) mod readings;
 pub(crate) mod report;
 mod slots;
+mod spared;

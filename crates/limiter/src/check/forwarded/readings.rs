@@ -4,6 +4,7 @@
 use compact::SortedMap;
 
 use super::report::{ReportToken, WantedReport};
+use super::spared::is_shared_behind;
 use crate::check::callers::Callers;
 use crate::check::context::Stages;
 use crate::check::intent::{Intent, KeyFaults, RuleMatch, RuleMatches};
@@ -46,13 +47,15 @@ impl<'l, A> CheckedReadings<'l, A> {
 pub struct Quotas<'l> {
     known: Vec<ServiceLimit<'l>>,
     unread: Vec<TicketMatch>,
+    /// The request costs nothing, so its headers list every limit that applies.
+    is_free: bool,
 }
 
 impl Quotas<'_> {
     /// The quotas that are yet to be read from the buckets of `matches`.
     pub(crate) fn of(matches: &[RuleMatch<'_>]) -> Self {
         let unread = matches.iter().copied().map(TicketMatch::without_key).collect();
-        Self { known: Vec::new(), unread }
+        Self { unread, ..Self::default() }
     }
 }
 
@@ -61,6 +64,8 @@ impl Quotas<'_> {
 pub(crate) struct Selection<'p> {
     /// The ban of any reading, or the allow list if it has all readings.
     pub(in crate::check) listing: Option<Listing>,
+    /// An outer middleware has counted the request in all its limits.
+    is_paid: bool,
     pub(crate) matches: RuleMatches<'p>,
     pub(in crate::check) report: ReportToken,
     pub(in crate::check) shadow_ambiguity: Option<Ambiguity>,
@@ -147,7 +152,8 @@ impl Limiter {
                 let plan = self.state.plan();
                 let stages = Stages { state: &self.state, plan: &plan, now_ns };
                 let matches = quotas.unread.iter().filter_map(|it| rematch(&plan, it)).collect();
-                if let Ok(read) = read_matches(stages, Intent::CHECK, matches, &decision.verdict) {
+                let intent = Intent { is_peek: quotas.is_free, ..Intent::CHECK };
+                if let Ok(read) = read_matches(stages, intent, matches, &decision.verdict) {
                     break read;
                 }
             };
@@ -217,33 +223,49 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
     ) -> Result<Selection<'p>, Ambiguity> {
         let matcher = &self.plan.matcher;
         let routes = matcher.routes(readings);
-        // Such a file lists what may pass, so it exempts only what every reading meets.
+        // Such a file lists what may pass, so it exempts only what every reading of one path meets.
         let required_routes = match self.plan.unmatched() {
             Unmatched::Deny => matcher.lenient_routes(readings),
-            Unmatched::Allow => Routes::new(),
+            Unmatched::Allow => Vec::new(),
         };
+        let paid_rules = readings.paid.as_ref().map(|it| self.paid_rules(readings, it));
+        let mut has_exemption = false;
         let has_listings = self.state.has_listings(self.plan);
         let mut selection = Selection { listing: Some(Listing::Allowed), ..Selection::default() };
         for request in &combinations.requests {
-            match has_listings.then(|| listing_of(request)).flatten() {
-                Some(Listing::Allowed) => continue,
+            let exempt_proxy = match has_listings.then(|| listing_of(request)).flatten() {
+                Some(Listing::Allowed) => match self.exempt_proxy(readings, request) {
+                    None => continue,
+                    relay => relay,
+                },
                 listing @ Some(_) => return Ok(Selection { listing, ..Selection::default() }),
-                None => selection.listing = None,
-            }
+                None => None,
+            };
+            selection.listing = None;
+            has_exemption |= exempt_proxy.is_some();
             selection.heed(combinations.objection)?;
             let is_enforced = |index| !self.plan.rule_at(index).shadow;
             let is_matched =
-                |route| matcher.matched_on(route, request).into_iter().any(is_enforced);
-            if !required_routes.chunks(1).all(is_matched) {
+                |route: &[_]| matcher.matched_on(route, request).into_iter().any(is_enforced);
+            let is_listed = |routes: &Routes| routes.chunks(1).all(is_matched);
+            if !required_routes.is_empty() && !required_routes.iter().any(is_listed) {
                 return Ok(Selection::default());
             }
             for index in matcher.matched_on(&routes, request) {
                 let rule = self.plan.rule_at(index);
+                if exempt_proxy.is_some_and(|relay| is_shared_behind(relay, rule, request))
+                    || paid_rules.as_ref().is_some_and(|it| it.contains(&index))
+                {
+                    continue;
+                }
                 match self.hash_reading(rule, request, &mut selection.faults) {
                     Some(matched) => selection.add(matched, readings, request)?,
                     None => skipped(rule, request),
                 }
             }
+        }
+        if has_exemption || paid_rules.is_some() {
+            selection.pass_if_spared(self.plan.unmatched(), has_exemption);
         }
         selection.matches.sort_by_key(|it| (it.rule.at.limit, it.rule.at.override_index));
         Ok(selection)
@@ -272,6 +294,15 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         state.denials.add_without_bucket(now_ns, plan, &state.hasher, None, request, kind);
     }
 
+    /// The decision on a request that is banned, exempt or paid for.
+    #[inline]
+    pub(crate) fn answer_without_rules(&self, selection: &Selection<'p>) -> Option<Decision<'l>> {
+        if selection.is_paid {
+            return Some(self.decision(Verdict::uncounted("", Reason::Ok)));
+        }
+        selection.listing.map(|listing| self.answer_listed(listing))
+    }
+
     /// Stages 3 to 6.
     pub(crate) fn decide_selection(
         &self,
@@ -280,8 +311,8 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         may_defer: bool,
     ) -> Result<(Answer<'l>, Quotas<'l>), StalePlan> {
         let mut quotas = Quotas::default();
-        if let Some(listing) = selection.listing {
-            return Ok((Answer::Decided(self.answer_listed(listing)), quotas));
+        if let Some(decision) = self.answer_without_rules(selection) {
+            return Ok((Answer::Decided(decision), quotas));
         }
         let matches = &selection.matches;
         let callers = Callers::Requests(requests);
@@ -289,15 +320,28 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         self.prefetch(matches);
         let mut results = ShortResults::new();
         let report = |verdict, next_unit| results.push((verdict, next_unit));
-        if self.decide_short(callers, matches, true, report).is_some() {
+        if intent.op == Op::Check && self.decide_short(callers, matches, true, report).is_some() {
             let decision = self.answer_short(intent.details, matches, &results, &mut quotas.known);
             return Ok((Answer::Decided(decision), quotas));
         }
-        Ok((self.decide(&intent, callers, matches)?, Quotas::of(matches)))
+        let is_free = intent.is_peek && intent.op == Op::Check;
+        Ok((self.decide(&intent, callers, matches)?, Quotas { is_free, ..Quotas::of(matches) }))
     }
 }
 
 impl<'p> Selection<'p> {
+    /// Lets a request pass whose rules have all been left out. It would otherwise count as unmatched.
+    #[cold]
+    fn pass_if_spared(&mut self, unmatched: Unmatched, has_exemption: bool) {
+        let is_enforced = self.matches.iter().any(|it| !it.rule.shadow);
+        if is_enforced || (unmatched == Unmatched::Allow && !self.matches.is_empty()) {
+            return;
+        }
+        self.matches.clear();
+        self.listing = has_exemption.then_some(Listing::Allowed);
+        self.is_paid = !has_exemption;
+    }
+
     /// Adds a rule that applies to `request`, which is one of the `readings`.
     fn add(
         &mut self,

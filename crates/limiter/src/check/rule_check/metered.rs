@@ -21,8 +21,10 @@ impl<'p> RuleCheck<'p> {
     pub(super) fn meter(&mut self, request: &mut LockedRequest<'_, 'p>) {
         let op = if request.intent.op == Op::Check { Op::Debit } else { request.intent.op };
         let changes = op == Op::Reset || (op != Op::Peek && self.matched.cost > 0);
-        if !changes || !self.is_metered() {
+        if !changes {
             return;
+        } else if !self.is_metered() {
+            return self.note_exempt(request, op);
         } else if self.matched.rule.is_remote {
             return self.meter_at_leader(request, op);
         }
@@ -37,6 +39,13 @@ impl<'p> RuleCheck<'p> {
             self.note_uncounted(request);
         }
         self.counting = Counting::Unlimited;
+    }
+
+    /// Marks the key's period as partial, if an operator has exempted it from `op`.
+    fn note_exempt(&self, request: &LockedRequest<'_, 'p>, op: Op) {
+        if op == Op::Debit && self.bucket.record.own.is_some() && !request.intent.is_peek {
+            self.matched.rule.note_uncounted(self.bucket.id.hash, request.shards[self.shard].now);
+        }
     }
 
     fn meter_at_leader(&self, request: &LockedRequest<'_, 'p>, op: Op) {

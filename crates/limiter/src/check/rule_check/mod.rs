@@ -6,12 +6,14 @@ mod crowded;
 mod metered;
 mod named;
 mod open;
+mod queues;
 mod refusals;
 mod replicated;
 mod weighted;
 
 use parking_lot::MutexGuard;
 
+pub(super) use self::queues::align_queues;
 pub(super) use self::refusals::debit_refusal;
 pub(super) use self::replicated::passes_free;
 use super::intent::{Intent, RuleMatch, RuleOutcome};
@@ -52,6 +54,8 @@ pub(crate) struct RuleCheck<'p> {
     is_late: bool,
     /// The rest of the key's block in a lockout, as the test has found it.
     pub(super) blocked_for: Wait,
+    /// For how long this queue stays unused before the request's turn in a faster one.
+    unused: Wait,
     /// The units that the commit took or returned.
     pub(super) committed: u64,
     /// The request's own parameters, if the intent covers several requests.
@@ -118,6 +122,7 @@ impl<'p> RuleCheck<'p> {
             denial: None,
             is_late: false,
             blocked_for: Wait::ZERO,
+            unused: Wait::ZERO,
             committed: 0,
             terms: None,
             least: u64::MAX,
@@ -193,6 +198,9 @@ impl<'p> RuleCheck<'p> {
         // A shadow limit can deny a request that passes. It then spends nothing.
         if !is_refused && self.denial.is_none() && !awaits_leader {
             self.commit(request);
+            if self.unused != Wait::ZERO {
+                self.leave_unused(request);
+            }
         }
         // Its quota says nothing of how many more checks may pass.
         let is_bystander =
@@ -324,19 +332,6 @@ impl<'p> RuleCheck<'p> {
             Counting::Blocked { denial, .. } => Some(*denial),
         };
         denial.map_or(Wait::ZERO, |(_, wait)| wait).max(self.blocked_for)
-    }
-
-    /// The time until the calls ahead in a queue have drained. Call this before the commit.
-    #[inline(always)]
-    pub(super) fn queue_delay(&mut self, request: &mut LockedRequest<'_, 'p>) -> Wait {
-        let queues =
-            self.matched.rule.is_queue() && self.denial.is_none() && request.intent.can_be_denied();
-        if queues { self.until_idle(request) } else { Wait::ZERO }
-    }
-
-    #[inline(never)]
-    fn until_idle(&mut self, request: &mut LockedRequest<'_, 'p>) -> Wait {
-        self.read(request).map_or(Wait::ZERO, |reading| reading.reset_after)
     }
 
     #[inline(always)]

@@ -72,14 +72,27 @@ impl Customers {
             digest_of(at) ^ ages_by.filter(|it| *it != at).map_or(0, digest_of)
         };
         let plan_digests: Vec<_> = self.ages_by.iter().enumerate().map(with_ageing).collect();
-        let (mut index, mut digest) = (CustomerIndex::new(self.table.len()), 0_u64);
+        let of_segment = |(key, plan)| {
+            let hashes = hasher.hash_spellings(id, template, &template.request_of(key));
+            hashes.into_iter().map(move |hash| (hash, plan))
+        };
+        let from_path = self.table.rows().take_while(|_| template.path_fields().next().is_some());
+        let segments: Vec<_> = from_path.flat_map(of_segment).collect();
+        let mut index = CustomerIndex::new(self.table.len() + segments.len());
+        let mut digest = 0_u64;
         for (key, plan) in self.table.rows() {
             let hash = hasher.hash_listed(id, template, key);
             index.insert(hash, plan);
             digest = digest.wrapping_add(hasher.hash_row(hash, plan_digests[plan.index()]));
         }
+        self.keys_digest = index.entries().map(|(hash, _)| hash).fold(0, u64::wrapping_add);
+        // A row that is spelt like the segment keeps its own plan.
+        for (hash, plan) in segments {
+            if index.find(hash).is_none() {
+                index.insert(hash, plan);
+            }
+        }
         (self.index, self.digest) = (index, Some(digest));
-        self.keys_digest = self.hashes().fold(0, u64::wrapping_add);
     }
 
     /// The quota of the bucket `hash`, if the table lists its key.

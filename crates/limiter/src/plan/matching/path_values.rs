@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::pattern::{Pattern, PatternRank, split_method, split_wildcard_method};
 use super::routes::{endpoints_of_check, most_lenient};
-use super::spelling::{EndpointPatterns, shared_segment};
+use super::spelling::{EndpointPatterns, segments_with, shared_segment};
 use crate::model::{Request, Selector};
 
 /// The name of the pattern that matched, in a key template.
@@ -72,6 +72,20 @@ impl PathValues {
     pub(crate) fn fills(&self, name: &str) -> bool {
         let Some(field) = self.fields.iter().position(|it| it == name) else { return false };
         self.layers().flat_map(|it| &it.routes).any(|route| route.places[field].is_some())
+    }
+
+    /// What a forwarded request and a plain check have as the segment `name`, if their caller means `value`.
+    pub(crate) fn as_segments(
+        &self,
+        name: &str,
+        value: &[u8],
+        is_case_sensitive: bool,
+    ) -> Option<[Vec<u8>; 2]> {
+        let is_plain = value.iter().all(|it| matches!(it, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_'));
+        if is_plain || name == ROUTE_FIELD || !self.fills(name) {
+            return None;
+        }
+        Some(segments_with(value, most_lenient(is_case_sensitive)))
     }
 
     /// The value of the field `name`, from the request's own spelling of the path. If that has none, the

@@ -65,13 +65,16 @@ impl Matcher {
         *found = self.matched_on(&self.routes_of_check(request), request);
     }
 
-    /// The route of each spelling in the most lenient router. It leaves out those that override the
-    /// request's method, because a file that lists a form's `POST` means to let that form pass.
-    pub(crate) fn lenient_routes(&self, readings: &Readings<'_>) -> Routes {
+    /// For each path, the route of each spelling in the most lenient router. It leaves out those that
+    /// override the request's method, because a file that lists a form's `POST` means to let that form pass.
+    pub(crate) fn lenient_routes(&self, readings: &Readings<'_>) -> Vec<Routes> {
         let router = most_lenient(readings.is_case_sensitive);
         let (method, _) = split_method(&readings.endpoints[0]);
-        let own = readings.endpoints.iter().filter(|it| split_method(it).0 == method);
-        own.map(|it| self.index.matches_ignoring(it, router)).collect()
+        let routes_of = |spellings: &[Vec<u8>]| {
+            let own = spellings.iter().filter(|it| split_method(it).0 == method);
+            own.map(|it| self.index.matches_ignoring(it, router)).collect()
+        };
+        readings.paths().map(routes_of).collect()
     }
 
     /// The rules whose conditions on the endpoint any route meets, in configuration order.

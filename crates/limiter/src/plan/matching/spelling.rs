@@ -11,6 +11,9 @@ use crate::model::Request;
 /// that an application may take a gateway's path for.
 pub const PATH_IGNORES: &str = "path-ignores";
 
+/// The characters that a segment may have with or without an escape.
+const RESERVED: &[u8] = b"!$&'()*+,;=:@[]";
+
 /// The endpoint patterns of a plan.
 #[derive(Debug, Default)]
 pub(crate) struct EndpointPatterns {
@@ -98,6 +101,23 @@ pub(super) fn shared_segment(segment: &[u8], ignored: &[u8]) -> Vec<u8> {
     if lists(ignored, b"case") { fold(&decoded).into_vec() } else { decoded.into_vec() }
 }
 
+/// The segments in which a caller sends `value`: the [one spelling](shared_segment) for a router that ignores what
+/// `ignored` lists, and the fully escaped one that a plain check has.
+pub(super) fn segments_with(value: &[u8], ignored: &[u8]) -> [Vec<u8>; 2] {
+    let escaped = |kept: &[u8]| {
+        let mut segment = Vec::with_capacity(value.len());
+        for &byte in value {
+            if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) || kept.contains(&byte) {
+                segment.push(byte);
+            } else {
+                segment.extend(format!("%{byte:02X}").bytes());
+            }
+        }
+        segment
+    };
+    [shared_segment(&escaped(b"{}"), ignored), escaped(b"")]
+}
+
 /// Whether a value of [`PATH_IGNORES`] includes `what`.
 #[inline]
 fn lists(ignored: &[u8], what: &[u8]) -> bool {
@@ -134,7 +154,7 @@ fn routed_method(endpoint: &[u8]) -> Spelling {
 
 /// A slash stays escaped, because decoding it would change the segments.
 fn decode_reserved(endpoint: &[u8]) -> Spelling {
-    decode(endpoint, |byte| b"!$&'()*+,;=:@[]".contains(&byte))
+    decode(endpoint, |byte| RESERVED.contains(&byte))
 }
 
 /// Returns `path` in lower case. Letters beyond ASCII are decoded for that.

@@ -144,11 +144,10 @@ fn life_ns(usage: &SavedUsage) -> u64 {
     match *usage {
         SavedUsage::Nothing => 0,
         SavedUsage::Level { missing, per_ns, .. } => missing.div_ceil(per_ns.max(1)),
-        SavedUsage::Window { start_ms, length_ms, left_ns, units: [_, current, next] } => {
-            // A sliding window also counts during the next one. Saved usage does not tell it from a
-            // fixed one, but it always starts at a multiple of its length.
-            let may_slide = start_ms.checked_rem(length_ms) == Some(0) && (current > 0 || next > 0);
-            left_ns.saturating_add(if may_slide { length_ms.saturating_mul(MS) } else { 0 })
+        SavedUsage::Window { length_ms, left_ns, units: [_, current, next], .. } => {
+            // A sliding window also counts during the next one, and a calendar lists it then.
+            let outlasts = current > 0 || next > 0;
+            left_ns.saturating_add(if outlasts { length_ms.saturating_mul(MS) } else { 0 })
         }
         SavedUsage::Log(ref ages) => {
             let period_ms = usage.log_period_ms().unwrap_or(LOG_PERIOD_MS_MAX);

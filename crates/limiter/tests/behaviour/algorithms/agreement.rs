@@ -1,9 +1,11 @@
 //! Tests every algorithm on random requests, against its model and for the properties P1 to P6.
 
+use std::cmp::Reverse;
+
 use limiter::{CalendarSpan, Decision, Limit, Limiter, Op, Quota, Request, Verdict, WhenFull};
 use proptest::prelude::*;
 
-use super::model::{Answer, Model, Moment};
+use super::model::{Answer, Model, Moment, Offer};
 use super::{NOON, calendar, fixed, log, meter, queue, sliding};
 use crate::support::{DAY, HOUR, MS, SECOND, START, bounded, bucket};
 
@@ -127,12 +129,22 @@ impl Models {
     fn decide(&mut self, now: Moment, call: &Call) -> Vec<Answer> {
         let (_, models) = self.keys.iter_mut().find(|(key, _)| *key == call.key).unwrap();
         let tests = matches!(call.op, Op::Check | Op::Peek);
-        let probed: Vec<_> = models
-            .iter()
-            .map(|it| (if tests { it.wait(now, call.cost) } else { Some(0) }, it.missing(now)))
-            .collect();
+        let offers: Vec<_> = models.iter().map(|it| it.offer(now, call.cost)).collect();
+        let fastest = offers.iter().flatten().min_by_key(|it| (it.length_ns, Reverse(it.delay_ns)));
+        let turn_ns = fastest.map_or(0, |it| it.delay_ns);
+        let probe = |(model, offer): (&Model, &Option<Offer>)| {
+            // A queue that is still busy at the turn denies the call until it is idle.
+            let busy_ns = offer.map(|it| it.delay_ns).filter(|ns| *ns > turn_ns).unwrap_or(0);
+            let wait = model.wait(now, call.cost).map(|ns| ns.max(busy_ns));
+            (if tests { wait } else { Some(0) }, model.missing(now))
+        };
+        let probed: Vec<_> = models.iter().zip(&offers).map(probe).collect();
         if probed.iter().all(|(wait, _)| *wait == Some(0)) {
-            models.iter_mut().for_each(|model| model.change(now, call.op, call.cost));
+            for (model, offer) in models.iter_mut().zip(offers) {
+                model.change(now, call.op, call.cost);
+                let books = call.op == Op::Check && call.cost > 0;
+                model.postpone(offer.filter(|_| books).map_or(0, |it| turn_ns - it.delay_ns));
+            }
         }
         let models = models.iter().zip(probed);
         models.map(|(it, (wait, missing))| it.answer(now, call.op, wait, missing)).collect()

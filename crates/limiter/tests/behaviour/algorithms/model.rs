@@ -23,6 +23,12 @@ pub(crate) struct Answer {
     pub(crate) window_ns: u64,
 }
 
+#[derive(Clone, Copy)]
+pub(crate) struct Offer {
+    pub(crate) delay_ns: u64,
+    pub(crate) length_ns: i128,
+}
+
 /// One bucket of one limit.
 #[derive(Clone)]
 pub(crate) struct Model {
@@ -98,6 +104,20 @@ impl Model {
         (room >= 0).then(|| self.until(now, room * self.unit))
     }
 
+    /// The turn that a queue offers a call, and how long `cost` units take in it.
+    pub(crate) fn offer(&self, now: Moment, cost: u64) -> Option<Offer> {
+        let State::Leaky { count, is_queue: true, .. } = self.state else { return None };
+        let length_ns = (i128::from(cost.max(1)) * self.unit + count - 1) / count;
+        Some(Offer { delay_ns: self.until(now, 0), length_ns })
+    }
+
+    /// Adds `ns` to the backlog of a queue that has just changed.
+    pub(crate) fn postpone(&mut self, ns: u64) {
+        if let State::Leaky { content, count, .. } = &mut self.state {
+            *content += i128::from(ns) * *count;
+        }
+    }
+
     /// Applies `op`. A check must have passed all limits.
     #[deny(clippy::wildcard_enum_match_arm)]
     pub(crate) fn change(&mut self, now: Moment, op: Op, cost: u64) {
@@ -111,7 +131,7 @@ impl Model {
             State::Leaky { content, read_ns, .. } => {
                 *content = match op {
                     Op::Peek => return,
-                    Op::Check | Op::Debit => (missing + cost * unit).min(2 * full),
+                    Op::Check | Op::Debit => (missing + cost * unit).min(missing.max(2 * full)),
                     Op::Refund => (missing - cost * unit).max(0),
                     Op::Reset => 0,
                     _ => unknown_variant(),

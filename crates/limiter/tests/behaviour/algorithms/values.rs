@@ -87,15 +87,15 @@ fn a_call_of_many_units_makes_those_behind_it_wait_for_all_of_them() {
 }
 
 #[test]
-fn the_longest_delay_of_several_queues_applies() {
+fn the_delays_of_several_queues_do_not_add_up() {
     let limits = vec![
         Limit::new("meter", meter(10, 1, MINUTE)),
         Limit::new("fast", queue(10, 10, SECOND)),
-        Limit::new("slow", queue(10, 2, SECOND)),
+        Limit::new("equal", queue(10, 10, SECOND)),
     ];
     let limiter = crate::support::limiter(limits);
     let delays: Vec<_> = (0..3).map(|_| check(&limiter, START, "k").delay.to_ms()).collect();
-    assert_eq!(delays, [Some(0), Some(500), Some(1_000)]);
+    assert_eq!(delays, [Some(0), Some(100), Some(200)]);
 }
 
 #[test]

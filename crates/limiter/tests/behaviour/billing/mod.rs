@@ -1,5 +1,6 @@
 //! Billing days against a model, over years with leap days and daylight saving.
 
+mod clocks;
 mod previous;
 mod rows;
 

@@ -19,7 +19,7 @@ const ZONE: &str = "Europe/Berlin";
 const UNITS: u64 = 100;
 
 /// The midnight in [`ZONE`] that begins this day of 2028.
-fn on(month: i8, day: i8) -> u64 {
+pub(super) fn on(month: i8, day: i8) -> u64 {
     let zone = TimeZoneDatabase::bundled().get(ZONE).unwrap();
     let time = zone.to_timestamp(date(2028, month, day).into()).unwrap();
     u64::try_from(time.as_nanosecond()).unwrap() - UNIX_NS
@@ -31,7 +31,7 @@ fn monthly(day: u8) -> Quota {
 }
 
 /// `ann` is billed from `day` on, and so is `max`, who is unlimited. Other keys have the first.
-fn plan(day: u8, is_exact: bool, others: &[Limit]) -> Plan {
+pub(super) fn plan(day: u8, is_exact: bool, others: &[Limit]) -> Plan {
     let limit = Limit::new("l", monthly(1)).with_exact(is_exact);
     let mut table = CustomerTable::builder(&limit).unwrap();
     let billed = table.add_plan(CustomerPlan::new(None, monthly(day))).unwrap();
@@ -44,8 +44,8 @@ fn plan(day: u8, is_exact: bool, others: &[Limit]) -> Plan {
 }
 
 /// A standalone node, or a member with the leader of its exact limit.
-struct Host {
-    limiter: Limiter,
+pub(super) struct Host {
+    pub(super) limiter: Limiter,
     leader: Leader,
     is_exact: bool,
     entries_max: Option<u64>,
@@ -56,7 +56,7 @@ impl Host {
         [false, true].map(|is_exact| Self::start(on(1, 1), is_exact, None))
     }
 
-    fn start(now_ns: u64, is_exact: bool, entries_max: Option<u64>) -> Self {
+    pub(super) fn start(now_ns: u64, is_exact: bool, entries_max: Option<u64>) -> Self {
         let plan = plan(15, is_exact, &[]);
         let store = StoreConfig::new(1 << 20, [7; 16]).with_entries_max(entries_max);
         let limiter = if is_exact { member_with(plan) } else { Limiter::new(plan, store) };
@@ -73,7 +73,7 @@ impl Host {
         self.limiter.saver().load(start_ns, start_ns - stop_ns, &saved, LoadMode::Replace);
     }
 
-    fn send(&mut self, now_ns: u64, key: &str, op: Op, cost: u64) -> bool {
+    pub(super) fn send(&mut self, now_ns: u64, key: &str, op: Op, cost: u64) -> bool {
         let request = Request::check(b"", key.as_bytes()).with_op(op).with_cost(cost);
         self.leader.decide(&self.limiter, now_ns, &request).allowed
     }
@@ -91,7 +91,7 @@ impl Host {
     }
 
     /// Lets all that has expired go, and then reads `key`.
-    fn read(
+    pub(super) fn read(
         &mut self,
         now_ns: u64,
         key: &str,
@@ -101,14 +101,14 @@ impl Host {
         self.leader.sweep(now_ns);
         let reader = self.limiter.usage_reader("l").unwrap();
         let request = reader.form().to_request(&[key.as_bytes()]).unwrap();
-        let _replies = self.limiter.ask_leader(TakeOp::Peek, 0, &[reader.bucket_of(&request)]);
+        let _replies = self.limiter.ask_leader(TakeOp::Peek, 0, &[reader.bucket(key.as_bytes())]);
         self.leader.serve_at(&self.limiter, now_ns);
         let KeyReport { period, omissions, .. } = reader.report(now_ns, &request, period);
         (period.unwrap(), omissions)
     }
 
     /// The units of the previous and the current period.
-    fn used(&mut self, now_ns: u64, key: &str) -> [u64; 2] {
+    pub(super) fn used(&mut self, now_ns: u64, key: &str) -> [u64; 2] {
         [ListedPeriod::Previous, ListedPeriod::Current].map(|it| self.read(now_ns, key, it).0.used)
     }
 
@@ -249,6 +249,57 @@ fn an_operators_exemption_counts_nothing_and_the_list_says_so() {
     assert!(host.send(on(2, 1), "ann", Op::Check, 500));
     assert_eq!(host.used(on(2, 15), "ann"), [60, 0]);
     assert_eq!(host.omissions(on(2, 15), "ann"), [Omission::Exempt]);
+}
+
+#[test]
+fn an_exemption_that_has_ended_marks_only_the_periods_in_which_it_has_served() {
+    let mut host = Host::start(on(1, 1), false, None);
+    for key in [b"ann", b"bob"] {
+        let (request, for_ns) = (Request::check(b"", key), Some(HOUR));
+        let exempt = Operation::Override { request, limit: "l", quota: Quota::Unlimited, for_ns };
+        host.limiter.operate(on(2, 2), &exempt).unwrap();
+    }
+    assert!(host.send(on(2, 2), "ann", Op::Check, 5 * UNITS));
+    assert!(host.send(on(2, 3), "ann", Op::Check, UNITS), "the exempt usage causes no denial");
+    host.restart(on(2, 4), on(2, 5));
+    assert_eq!(host.omissions(on(2, 16), "ann"), [Omission::Exempt]);
+    assert_eq!(host.omissions(on(3, 2), "bob"), []);
+    assert_eq!(host.omissions(on(3, 16), "ann"), []);
+}
+
+#[test]
+fn a_key_that_has_exceeded_a_shadow_quota_is_marked() {
+    let mut host = Host::start(on(1, 1), false, None);
+    let limits = vec![Limit::new("l", monthly(1)).with_shadow(true)];
+    host.limiter.replace(on(1, 1), Plan::compile(limits, Unmatched::Allow).unwrap()).unwrap();
+    for key in ["ann", "ann", "bob"] {
+        assert!(host.send(on(2, 2), key, Op::Check, UNITS));
+    }
+    host.send(on(2, 2), "bob", Op::Peek, 1);
+    let causes = ["ann", "bob"].map(|key| host.omissions(on(3, 2), key));
+    assert_eq!(causes, [vec![Omission::Exempt], vec![]]);
+}
+
+#[test]
+fn an_interruption_marks_only_the_periods_that_had_not_ended() {
+    let mut host = Host::start(on(1, 1), false, None);
+    host.restart(on(3, 5), on(3, 6));
+    host.limiter.saver().note_interruption(UNIX_NS + on(3, 5));
+    host.limiter.sweep(on(3, 6), 0);
+    host.restart(on(3, 7), on(3, 8));
+    assert_eq!(host.omissions(on(3, 9), "bob"), []);
+    assert_eq!(host.omissions(on(4, 2), "bob"), [Omission::Start]);
+    assert_eq!(host.omissions(on(5, 2), "bob"), []);
+}
+
+#[test]
+fn a_limit_that_returns_in_the_next_period_has_the_finished_one() {
+    let mut host = Host::start(on(1, 1), false, None);
+    host.send(on(2, 2), "bob", Op::Check, 60);
+    let renamed = Plan::compile(vec![Limit::new("typo", monthly(1))], Unmatched::Allow).unwrap();
+    change(&mut host, on(2, 28), renamed, false);
+    change(&mut host, on(3, 2), plan(15, false, &[]), false);
+    assert_eq!(host.used(on(3, 3), "bob"), [60, 0]);
 }
 
 #[test]

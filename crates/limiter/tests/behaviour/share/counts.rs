@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use limiter::internals::{
-    CountedEvent, Field, KEY_FIELD, Members, Readings, ReserveAnswer, ResponsePart, SlotAnswer,
+    CountedEvent, Field, KEY_FIELD, Members, Readings, ReserveAnswer, Reserving, ResponsePart,
+    SlotAnswer,
 };
-use limiter::{Costs, Limit, Limiter, Lockout, Plan, Quota, Selector, Settlement, Unmatched};
+use limiter::{Limit, Limiter, Lockout, Plan, Quota, Selector, Settlement, Unmatched};
 
 use super::{Group, INTERVAL, decided};
 use crate::support::{DAY, HOUR, START, bucket, check};
@@ -34,15 +35,7 @@ fn guess(node: &Limiter, now_ns: u64) -> bool {
 fn readings_of(name: &str) -> Readings<'_> {
     let mut key = Field::new(KEY_FIELD);
     key.add(name.as_bytes());
-    Readings {
-        ambiguity: None,
-        endpoints: [Vec::new()].into(),
-        is_case_sensitive: false,
-        key,
-        attributes: Vec::new(),
-        costs: Costs::new(),
-        details: false,
-    }
+    Readings::new(Vec::new(), key)
 }
 
 fn guess_as(node: &Limiter, now_ns: u64, name: &str) -> bool {
@@ -118,7 +111,10 @@ fn a_member_without_hot_rows_still_gives_each_key_its_slots() {
     let group = Group::with_plan(3, plan, 1 << 20);
     let node = &group.nodes[0];
     let take = |name: &str| {
-        let answer = node.reserve_readings(START, &readings_of(name), false).unwrap().answer;
+        let answer = node
+            .reserve_readings(START, &readings_of(name), Reserving::Slots, false)
+            .unwrap()
+            .answer;
         let SlotAnswer::Reserved(ReserveAnswer::Decided(reserved)) = answer else {
             panic!("{answer:?}")
         };

@@ -3,7 +3,7 @@
 use compact::SortedMap;
 use config::wait::MAX_WAIT_MAX;
 use limiter::Rate;
-use limiter::internals::bound::{Circumstances, ceiling_of_fast, ceiling_with};
+use limiter::internals::bound::{Circumstances, ceiling_of_audit, ceiling_of_fast};
 use serde::Serialize;
 
 use super::examine::{AuditFindings, ClusterFindings, LimitFindings, Unrecorded, UsageTotals};
@@ -286,7 +286,7 @@ impl AuditLimitReport {
             acknowledged_within_ns: ACKNOWLEDGED_WITHIN_NS,
             held_ns: u64::try_from(MAX_WAIT_MAX.as_nanos()).expect("the longest wait is short"),
         };
-        let ceiling_of = if parameters.fast { ceiling_of_fast } else { ceiling_with };
+        let ceiling_of = if parameters.fast { ceiling_of_fast } else { ceiling_of_audit };
         let ceiling = ceiling_of(&circumstances, parameters.leeway);
         let totals = limit.totals();
         let bound = limit.bound();

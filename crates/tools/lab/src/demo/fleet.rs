@@ -192,7 +192,7 @@ impl DemoFleet {
         settings.forget_after = FORGET_AFTER;
         // The member replaces these zeros with the cluster's secret.
         let store = StoreConfig::new(MEMORY_BYTES, [0; 16]);
-        let plan = plan(LIMIT).map_err(DemoError::Plan)?;
+        let plan = plan(LIMIT, self.real.len()).map_err(DemoError::Plan)?;
         let member = Member::start(settings, plan, store, CLOCK)
             .map_err(|error| DemoError::Start(index, error))?;
         self.shared.forget(index);

@@ -38,7 +38,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use limiter::{Limit, Plan, PlanError, Quota, Rate, Unmatched};
+use limiter::internals::QuotaFit;
+use limiter::{Limit, Overdraft, Plan, PlanError, Quota, Rate, Unmatched};
 use member::StartError;
 use parking_lot::{Condvar, Mutex};
 
@@ -75,10 +76,13 @@ const NS_PER_S: u64 = 1_000_000_000;
 /// How long the nodes may take to find each other.
 const CLUSTER_TIMEOUT_NS: u64 = 20 * NS_PER_S;
 
-fn plan(limit: DemoLimit) -> Result<Plan, PlanError> {
+/// The limit gets the overdraft that a file with only its rate would give it on so many `members`.
+fn plan(limit: DemoLimit, members: usize) -> Result<Plan, PlanError> {
     let rate = Rate { count: limit.per_s, period_ns: NS_PER_S };
     let quota = Quota::TokenBucket { rate, burst: limit.burst };
-    Plan::compile(vec![Limit::new("one-for-all", quota)], Unmatched::Deny)
+    let leeway = QuotaFit::new(members).leeway(&quota, None);
+    let overdraft = Overdraft::new(leeway.overdraft).with_when_late(leeway.when_late);
+    Plan::compile(vec![Limit::new("one-for-all", quota).with_overdraft(overdraft)], Unmatched::Deny)
 }
 
 /// The settings of one demo run.
@@ -229,7 +233,7 @@ mod tests {
 
     #[test]
     fn the_demo_has_one_valid_limit() {
-        assert_eq!(plan(LIMIT).expect("a plan").rules().len(), 1);
+        assert_eq!(plan(LIMIT, 3).expect("a plan").rules()[0].leeway().overdraft, 8);
     }
 
     #[test]

@@ -101,7 +101,7 @@ impl CallTally {
             central_admitted: 0,
             burst: Burst::default(),
         };
-        let central = Limiter::new(plan(limit)?, store);
+        let central = Limiter::new(plan(limit, 1)?, store);
         Ok(Self { figures, central })
     }
 

@@ -34,6 +34,8 @@ pub(super) fn on_overshoot(recording: &Recording, rule: TestedRule<'_>) -> &'sta
         "an exact limit broke; look in `rlnode status` for a new group, and at the voters' clocks"
     } else if limit.is_shadow() {
         "no check waits for a shadow limit; test a copy of the file without `shadow`"
+    } else if rule.is_queue() {
+        "each node gives out turns before it hears of its peers'; ask one node, or set `exact = true`"
     } else if was_split && limit.when_isolated() == WhenIsolated::Allow {
         "an isolated node admits everything; set `when_isolated = \"split\"`"
     } else if was_split || recording.cluster.has_outages() {

@@ -4,6 +4,7 @@ use compact::SortedMap;
 use serde::Serialize;
 
 use super::blocks::LockoutFigures;
+use crate::exact::WorstWindow;
 use crate::units::percent;
 
 /// Fewer needless denials of one key may be chance, whatever part of its checks they are.
@@ -16,6 +17,12 @@ pub(super) struct RuleFigures {
     pub(super) checks: u64,
     /// The units above its limit in the worst window of the worst key. An exact limiter has 0.
     pub(super) overshoot: f64,
+    /// That window, even if no key has exceeded the limit. `None` means that it has no bucket.
+    #[serde(skip)]
+    pub(super) worst_window: Option<WorstWindow>,
+    /// Whether that window has the turns of a queue, and not the times of the answers.
+    #[serde(skip)]
+    pub(super) is_by_turns: bool,
     /// The whole units of an overshoot that a node still ignored when it had to know of them.
     pub(super) lasting_overshoot: Option<f64>,
     /// The overshoot of the same checks on nodes that share nothing, if several nodes got load.
@@ -89,6 +96,15 @@ impl RuleFigures {
             }
             None if is_admitted => slice.admitted += 1,
             None => slice.denied += 1,
+        }
+    }
+
+    pub(super) fn count_window(&mut self, window: WorstWindow, is_by_turns: bool) {
+        self.overshoot = self.overshoot.max(window.overshoot);
+        // Of equal overshoots, the window with more units says more.
+        let rank = |it: WorstWindow| (it.overshoot.ceil(), it.passed);
+        if self.worst_window.is_none_or(|worst| rank(window) > rank(worst)) {
+            (self.worst_window, self.is_by_turns) = (Some(window), is_by_turns);
         }
     }
 

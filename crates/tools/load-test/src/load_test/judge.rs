@@ -9,7 +9,7 @@ use std::time::Duration;
 use compact::{SortedMap, SortedSet};
 use lab::worst_window::DecisionInterval;
 use limiter::internals::AppliedRule;
-use limiter::{Limiter, ReserveOptions};
+use limiter::{Limiter, Quota, ReserveOptions};
 
 use super::blocks::{Attempt, BlockJudge, LockoutFigures};
 use super::figures::{KeyDenials, RuleFigures, Slice};
@@ -19,7 +19,7 @@ use super::recording::{Answer, Check, Recording};
 use super::stalls::StalledTimes;
 use crate::clock::NS_PER_MS;
 use crate::convert::to_usize;
-use crate::exact::{Demand, ExactQuota};
+use crate::exact::{Demand, ExactQuota, WorstWindow};
 use crate::units::ms;
 
 /// A key is honest by its schedule if it stays so while each check is this much early or late.
@@ -121,10 +121,10 @@ impl<'r> Judge<'r> {
         }
     }
 
-    /// What an exact limiter says to the check at `index`. In a limit per node, each node has its own.
-    fn reference(&self, index: usize, rule: TestedRule<'_>) -> &ExactDecision {
+    /// What an exact limiter says to the check. In a limit per node, each node has its own.
+    fn reference<'s>(&self, sent: &'s Sent<'_>, rule: TestedRule<'_>) -> &'s ExactDecision {
         let is_own = rule.rule.is_per_node() && self.recording.cluster.loaded.len() > 1;
-        if is_own { &self.sent[index].unconnected } else { &self.sent[index].exact }
+        if is_own { &sent.unconnected } else { &sent.exact }
     }
 
     fn buckets_of(
@@ -217,7 +217,13 @@ impl<'r> Judge<'r> {
     fn honesty(&self, sent: &Sent<'_>, rule: TestedRule<'_>) -> (bool, bool) {
         let is_honest = |met: &AppliedRule| {
             let until_ns = self.honest_until_ns.get(&(met.rule_number, met.bucket));
-            !self.limits.always_denies(met) && until_ns.is_none_or(|ns| sent.sent_ns < *ns)
+            // Even an exact queue denies a call within its limit, unless it is idle by the turn in a faster one.
+            let rule = self.limits.rule(met.rule_number);
+            let lacks_turn =
+                rule.is_queue() && self.reference(sent, rule).deniers.contains(&rule.number());
+            !self.limits.always_denies(met)
+                && !lacks_turn
+                && until_ns.is_none_or(|ns| sent.sent_ns < *ns)
         };
         let is_own = |met: &&AppliedRule| met.rule_number == rule.number();
         let is_enforced = |met: &&AppliedRule| !self.limits.rule(met.rule_number).limit.is_shadow();
@@ -235,19 +241,11 @@ impl<'r> Judge<'r> {
         let mut figures = RuleFigures { timeline: timeline.collect(), ..RuleFigures::default() };
         let mut latencies = vec![Vec::new(); to_usize(SLICES)];
         for (bucket @ (_, hash), checks) in self.buckets_of(rule) {
-            let admitted = checks.iter().filter_map(|it| self.admitted(&quota, rule, *it));
-            let admitted: Vec<_> =
-                admitted.filter(|it| !excused.touch(it.from_ns, it.to_ns)).collect();
-            let overshoot = match hash {
-                Some(_) => quota.overshoot(&admitted),
-                None if *rule.quota() == limiter::Quota::Unlimited => 0.0,
-                None => admitted.iter().map(|it| it.units as f64).sum(),
-            };
-            figures.overshoot = figures.overshoot.max(overshoot);
+            self.count_overshoot(&mut figures, &quota, rule, (*hash, checks), excused);
             let is_above = hash.is_some()
-                && checks
-                    .iter()
-                    .any(|it| self.reference(it.0, rule).deniers.contains(&rule.number()));
+                && checks.iter().any(|it| {
+                    self.reference(&self.sent[it.0], rule).deniers.contains(&rule.number())
+                });
             figures.keys_above.keys += u64::from(is_above);
             figures.spoiled += self.spoiled(&quota, bucket, checks);
             let mut key = KeyDenials::default();
@@ -269,7 +267,7 @@ impl<'r> Judge<'r> {
                 key.honest_denied += u64::from(needless.is_some());
                 figures.count(slice, answer.admits(rule), needless);
                 if is_above {
-                    let exact = self.reference(index, rule);
+                    let exact = self.reference(sent, rule);
                     let is_exact = exact.is_admitted && !exact.deniers.contains(&rule.number());
                     figures.count_above(slice, units.into(), answer.admits(rule), is_exact);
                 }
@@ -286,6 +284,49 @@ impl<'r> Judge<'r> {
         }
         figures.lockout = self.lockout_figures(rule, excused);
         figures
+    }
+
+    /// Adds the overshoot of one bucket, which has this `hash` and these `checks`.
+    fn count_overshoot(
+        &self,
+        figures: &mut RuleFigures,
+        quota: &ExactQuota<'_>,
+        rule: TestedRule<'_>,
+        (hash, checks): (Option<u64>, &[(usize, u64)]),
+        excused: &StalledTimes,
+    ) {
+        let (mut admitted, mut turns) = (Vec::new(), Vec::new());
+        for check in checks {
+            let Some(it) = self.admitted(quota, rule, *check) else { continue };
+            if excused.touch(it.from_ns, it.to_ns) {
+                continue;
+            }
+            admitted.push(it);
+            if let Some(delay_ns) =
+                self.sent[check.0].check.answer.as_ref().and_then(|it| it.delay_ns)
+            {
+                let [from_ns, to_ns] = [it.from_ns, it.to_ns].map(|ns| ns + delay_ns);
+                turns.push(DecisionInterval { from_ns, to_ns, ..it });
+            }
+        }
+        match *rule.quota() {
+            Quota::Unlimited => {}
+            _ if hash.is_none() => {
+                let units = admitted.iter().map(|it| it.units as f64).sum();
+                figures.count_window(WorstWindow { passed: units, overshoot: units }, false);
+            }
+            // A shadow limit delays no call.
+            Quota::LeakyBucket { rate, queue: true, .. }
+                if !rule.limit.is_shadow() && !turns.is_empty() =>
+            {
+                figures.count_window(WorstWindow::of_turns(rate, &turns), true);
+                let of_answers = quota.worst_window(&admitted);
+                if of_answers.overshoot > 0.0 {
+                    figures.count_window(of_answers, false);
+                }
+            }
+            _ => figures.count_window(quota.worst_window(&admitted), false),
+        }
     }
 
     fn lasting_overshoot(

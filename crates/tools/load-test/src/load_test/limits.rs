@@ -263,6 +263,10 @@ impl<'l> TestedRule<'l> {
         self.rule.is_exact() || self.rule.is_per_node()
     }
 
+    pub(super) fn is_queue(self) -> bool {
+        matches!(self.quota(), Quota::LeakyBucket { queue: true, .. })
+    }
+
     /// Whether its refill must repay an overshoot. A window or log forgets one with its period.
     pub(super) fn repays_debt(self) -> bool {
         matches!(self.quota(), Quota::TokenBucket { .. } | Quota::LeakyBucket { .. })

@@ -103,6 +103,8 @@ impl TestedNodes {
             u64::try_from(2 * faults.link.delay.as_micros()).ok().filter(|us| *us > 0);
         nodes.description.is_local = true;
         nodes.description.is_throttled = is_throttled;
+        nodes.description.waits_for_late_peers =
+            config.cluster.as_ref().is_some_and(|it| it.member.wait_for_late_peers);
         let file_members = config.cluster.as_ref().and_then(|it| it.expected_members());
         nodes.description.file_members = file_members.filter(|it| *it > members);
         Ok(Self { local: Some((cluster, faults.clone())), ..nodes })
@@ -250,26 +252,22 @@ fn voters(config: &Config, limits: &Limits, members: usize) -> Result<String, Be
     }
 }
 
-/// The settings of the file's `[cluster]` that say how long nodes wait. It leaves out the defaults,
-/// because an earlier release knows only some of these settings.
+/// The settings of the file's `[cluster]` that say how long nodes wait.
 fn cluster_timing(config: &Config) -> String {
     let Some(cluster) = &config.cluster else { return String::new() };
-    // No run lasts a week, and an earlier release does not know `never`.
-    let isolated_after =
-        cluster.member.forget_isolated_after.unwrap_or(Duration::from_hours(7 * 24));
     let times = [
-        ("sync_interval", Some(cluster.member.sync_interval), member::DEFAULT_SYNC_INTERVAL),
-        ("failure_timeout", Some(cluster.member.failure_timeout), member::DEFAULT_FAILURE_TIMEOUT),
-        // The defaults of these two differ between releases and fleets.
-        ("forget_after", Some(cluster.member.forget_after), Duration::ZERO),
-        ("forget_isolated_after", Some(isolated_after), Duration::ZERO),
+        ("sync_interval", Some(cluster.member.sync_interval)),
+        ("failure_timeout", Some(cluster.member.failure_timeout)),
+        ("forget_after", Some(cluster.member.forget_after)),
+        ("forget_isolated_after", cluster.member.forget_isolated_after),
     ];
-    let line = |(name, time, default): (&str, Option<Duration>, _)| {
-        Some(format!("{name} = '{}ms'\n", time.filter(|it| *it != default)?.as_millis()))
+    let line = |(name, time): (&str, Option<Duration>)| match time {
+        Some(time) => format!("{name} = '{}ms'\n", time.as_millis()),
+        None => format!("{name} = 'never'\n"),
     };
     let waiting =
         cluster.member.wait_for_late_peers.then(|| "wait_for_late_peers = true\n".to_owned());
-    times.into_iter().filter_map(line).chain(waiting).collect()
+    times.into_iter().map(line).chain(waiting).collect()
 }
 
 /// Returns the node's Unix time minus our monotonic time, and the error of that figure.

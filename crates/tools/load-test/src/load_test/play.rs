@@ -16,7 +16,7 @@ use wire::{DecodedAnswer, NeededWait, RequestWriter, ServerFrame};
 use super::limits::Limits;
 use super::nodes::{FrameListener, TestedNodes};
 use super::plan::TestPlan;
-use super::recording::{Answer, Check, Recording};
+use super::recording::{Answer, Check, DELAY_NS_MAX, Recording};
 use super::watch::watch;
 use crate::clock::{self, NS_PER_MS, NS_PER_S};
 use crate::convert::to_usize;
@@ -336,6 +336,7 @@ impl<'p> Player<'p> {
                 .filter_map(|(name, reason)| Some((*self.rule_numbers.get(name)?, word(reason))))
                 .collect(),
             retry_after_ns: (!answer.allowed).then(|| answer.retry_after.to_ns()),
+            delay_ns: answer.allowed.then(|| answer.delay.to_ns().min(DELAY_NS_MAX)),
             is_split: answer.freshness == Some(Freshness::Split),
         });
         if let (Some(reservation), Some(hold_ns), Some(sent_ns)) =

@@ -17,6 +17,9 @@ pub(super) struct Promise {
     pub(super) members: usize,
     /// `None` means that no ceiling is proven for this algorithm, or under faults.
     pub(super) proven: Option<u64>,
+    /// The line `at most` of `rlnode explain`, if it is a bound: the units that a key can get at once.
+    #[serde(skip)]
+    pub(super) at_most: Option<u64>,
     /// The worst that the simulator's search has found. It searches with token buckets.
     pub(super) worst_found: u64,
     /// What `overdraft` and `when_late` can add to `worst_found` in this run. `proven` includes it.
@@ -47,12 +50,14 @@ impl Promise {
             WhenLate::Deny => "overdraft",
             _ => unknown_variant(),
         };
+        let unbounded =
+            Self { members, proven: None, at_most: None, worst_found: burst, price: 0, setting };
         // No peer has the usage that a node loses when it is killed.
         if members > 1 && rule.rule.is_per_node() && recording.cluster.has_outages() {
-            return Some(Self { members, proven: None, worst_found: burst, price: 0, setting });
+            return Some(unbounded);
         }
         if members < 2 || burst == 0 || rule.has_one_counter() {
-            return Some(Self { members, proven: Some(0), worst_found: 0, price: 0, setting });
+            return Some(Self { proven: Some(0), worst_found: 0, ..unbounded });
         }
         if rule.limit.is_shadow() {
             return None;
@@ -60,12 +65,15 @@ impl Promise {
         let price = price(recording, rule, members);
         let [undisturbed, disturbed] = config::worst_overshoot(members, burst);
         if is_disturbed {
-            return Some(Self { members, proven: None, worst_found: disturbed, price, setting });
+            return Some(Self { worst_found: disturbed, price, ..unbounded });
         }
-        let proven = profile(recording, members).ceiling(rule.leeway(), rule.quota());
+        let profile = profile(recording, members);
+        let proven = profile.ceiling(rule.leeway(), rule.quota());
+        let skips = !recording.cluster.waits_for_late_peers;
+        let at_most = proven.map(|it| profile.most_at_once(rule.leeway(), burst, it, skips));
         // One find stands for all small bursts, and the ceiling of the smallest is lower.
         let worst_found = undisturbed.min(proven.unwrap_or(u64::MAX));
-        Some(Self { members, proven, worst_found, price, setting })
+        Some(Self { members, proven, at_most, worst_found, price, setting })
     }
 }
 
@@ -74,7 +82,7 @@ impl Promise {
 pub(super) fn default_overshoot(recording: &Recording, rule: TestedRule<'_>) -> Option<u64> {
     let cluster = &recording.cluster;
     let members = cluster.members.len();
-    let Promise { proven, mut worst_found, price, .. } =
+    let Promise { proven, at_most, mut worst_found, price, .. } =
         Promise::new(recording, rule, members, cluster.has_outages())?;
     // The worst attack on a small limit comes close to the overshoot of members that share nothing.
     // To tell them apart, the threshold stops halfway between a lower price and that overshoot.
@@ -85,7 +93,11 @@ pub(super) fn default_overshoot(recording: &Recording, rule: TestedRule<'_>) -> 
     }
     let late = if cluster.is_throttled { members } else { cluster.slow_members() };
     let promised = worst_found.saturating_add(price).min(proven.unwrap_or(u64::MAX));
-    Some(promised.saturating_add(skipping_price(recording, rule, late)))
+    let with_skipped = promised.saturating_add(skipping_price(recording, rule, late));
+    // A bound that nodes without any replication would meet cannot serve as a threshold.
+    let burst = capacity(rule.quota());
+    let at_most = at_most.filter(|it| *it < burst.saturating_mul(members as u64));
+    Some(at_most.map_or(with_skipped, |it| with_skipped.min(it - burst)))
 }
 
 /// The price of the rule's overdraft on `members`.

@@ -14,6 +14,8 @@ use crate::local::{SLOW_STOP_NS, node_name};
 pub(super) const FORMAT: &str = "rlnode-bench-recording-1";
 /// No time of a run is later, and no cluster's clocks are further apart.
 const TIME_NS_MAX: u64 = 86_400 * NS_PER_S;
+/// A turn is at most this far ahead, which is over a century. It then fits into the times of a window.
+pub(super) const DELAY_NS_MAX: u64 = 1 << 62;
 /// A crash takes the deferred checks with it, and the next process needs time to join.
 const OUTAGE_MARGIN_MS: u64 = 2_000;
 /// The year 2200.
@@ -97,6 +99,9 @@ pub(super) struct TestedCluster {
     /// Whether the test has made all nodes short of CPU.
     #[serde(default)]
     pub(super) is_throttled: bool,
+    /// Whether the file of a local test has `wait_for_late_peers`.
+    #[serde(skip)]
+    pub(super) waits_for_late_peers: bool,
 }
 
 impl TestedCluster {
@@ -201,6 +206,9 @@ pub(super) struct Answer {
     /// The wait that a denial names. Release 0.3.0 records none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) retry_after_ns: Option<u64>,
+    /// The time until the turn of an admitted call. Release 0.9.0 records none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) delay_ns: Option<u64>,
     /// Whether the node was missing members.
     pub(super) is_split: bool,
 }
@@ -314,6 +322,7 @@ impl Check {
                 .iter()
                 .chain([&self.hold_ns, &self.slot_until_ns])
                 .all(|ns| *ns <= Some(TIME_NS_MAX))
+            && self.answer.as_ref().is_none_or(|it| it.delay_ns <= Some(DELAY_NS_MAX))
             && self.node < config::MEMBERS_MAX
             && (self.sent_ns.is_some() || self.answer.is_none())
     }

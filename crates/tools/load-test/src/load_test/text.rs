@@ -7,15 +7,19 @@ use lab::number::grouped;
 
 use super::attacks::whole_burst_of;
 use super::blocks::LockoutFigures;
-use super::figures::KeysAbove;
+use super::figures::{KeysAbove, RuleFigures};
 use super::promise::Promise;
 use super::recording::{Fault, FaultKind, TestedCluster};
 use super::verdict::{Measure, Outcome, RuleVerdict, Verdict};
 use crate::clock::{NS_PER_MS, NS_PER_S};
 use crate::units::percent;
 
-/// The first line names an overshoot from this part of the burst on.
+/// The verdict's line names an overshoot from this part of the burst on.
 const LARGE_OVERSHOOT: f64 = 0.5;
+
+/// The labels of the findings that say what to do.
+const ADVICE: &str = "advice";
+const NOT_SHOWN: &str = "not shown";
 
 /// What the words of the findings mean.
 const LEGEND: [&str; 6] = [
@@ -24,7 +28,7 @@ const LEGEND: [&str; 6] = [
     "An `exact limiter` is one central counter. An `honest` check comes from a key within its limit.",
     "`flooded` counts the keys that asked for more than their limit.",
     "A `threshold` is the highest figure with which a limit passes this test.",
-    "`in theory` is no result of this run; for the worst case, see `at most` in `rlnode explain`.",
+    "`in theory` is no result of this run, but the worst case that `rlnode explain` gives.",
 ];
 
 /// One line about a limit.
@@ -73,7 +77,7 @@ impl Verdict {
         }
     }
 
-    /// What somebody who reads only the first line of a `HOLDS` must know.
+    /// What somebody who reads only the line `HOLDS` must know.
     fn caveats(&self) -> Vec<String> {
         let mut caveats = Vec::from_iter(self.describe_untested());
         let part = |it: &RuleVerdict| it.figures.overshoot / it.burst.max(1) as f64;
@@ -185,6 +189,31 @@ impl RuleVerdict {
         format!("{}{}", self.quota, if self.shadow { ", shadow" } else { "" })
     }
 
+    /// Its line at the top of the report, with both errors.
+    fn headline(&self) -> String {
+        let RuleFigures { worst_window, is_by_turns, honest_denied, honest_checks, .. } =
+            self.figures;
+        let worst = worst_window.map_or_else(
+            || "it counts nothing".into(),
+            |it| {
+                let (exact, passed) = (self.amount(it.exact()), figure(it.passed));
+                match is_by_turns {
+                    true => {
+                        format!("an exact queue sends {exact} where {passed} were told to leave")
+                    }
+                    false => format!("an exact limiter admits {exact} where {passed} passed"),
+                }
+            },
+        );
+        format!(
+            "`{}` ({}): {worst}; {} of {} honest checks were denied",
+            self.name,
+            self.description(),
+            grouped(honest_denied),
+            grouped(honest_checks)
+        )
+    }
+
     pub(super) fn findings(&self) -> Vec<Finding> {
         let (figures, bounds) = (&self.figures, &self.thresholds);
         let denials = |label, is_bad, denied, honest: u64, bound: Option<f64>| {
@@ -237,7 +266,7 @@ impl RuleVerdict {
             latency,
             bounds.p99_ms.map(|it| format!("{} ms", figure(it))),
         ));
-        findings.extend(self.advice.iter().map(|it| finding("advice", false, it.clone(), None)));
+        findings.extend(self.advice.iter().map(|it| finding(ADVICE, false, it.clone(), None)));
         findings
     }
 
@@ -262,7 +291,7 @@ impl RuleVerdict {
             let text = format!("unconnected nodes would overshoot by {}", self.amount(units));
             finding("baseline", false, text, None)
         }));
-        findings.extend(self.not_shown.clone().map(|why| finding("not shown", false, why, None)));
+        findings.extend(self.not_shown.clone().map(|why| finding(NOT_SHOWN, false, why, None)));
         findings
     }
 
@@ -307,7 +336,7 @@ impl RuleVerdict {
         let Some(promised) = self.promised else {
             return "no bound, because no check waits for a shadow limit".into();
         };
-        let Promise { proven, worst_found, price, setting, .. } = promised;
+        let Promise { proven, at_most, worst_found, price, setting, .. } = promised;
         let bucket = if proven.is_some() { "" } else { " on such a bucket" };
         let mut gain = match config::has_worst_found(self.burst) {
             true => format!("simulated attacks{bucket} gained up to {}", grouped(worst_found)),
@@ -319,10 +348,11 @@ impl RuleVerdict {
                 grouped(price)
             );
         }
-        match proven {
-            Some(0) => "no overshoot".into(),
-            Some(proven) => format!("{gain}; the proven ceiling is {}", grouped(proven)),
-            None => format!("{gain}; no bound is proven"),
+        match (proven, at_most) {
+            (Some(0), _) => "no overshoot".into(),
+            _ if self.figures.is_by_turns => "no bound on the turns of a queue in a cluster".into(),
+            (_, Some(most)) => format!("{gain}; a key gets at most {} at once", grouped(most)),
+            (_, None) => format!("{gain}; no bound is proven"),
         }
     }
 }
@@ -340,29 +370,56 @@ impl fmt::Display for Fault {
     }
 }
 
+impl Verdict {
+    /// The report without the figures that are within their thresholds. `Display` has them all.
+    pub fn to_brief_text(&self) -> String {
+        let mut lines = self.first_lines();
+        for limit in self.limits.iter().filter(|it| it.verdict != Outcome::Holds) {
+            let mut findings = limit.findings();
+            findings.retain(|it| it.is_bad || matches!(it.label, ADVICE | NOT_SHOWN));
+            lines.extend(limit.section(&findings));
+        }
+        lines.extend([String::new(), format!("{}; --verbose shows more", self.setting()[0])]);
+        to_text(&lines)
+    }
+
+    fn first_lines(&self) -> Vec<String> {
+        let mut lines: Vec<_> = self.limits.iter().map(RuleVerdict::headline).collect();
+        lines.push(format!("{}: {}", self.outcome.word(), self.summary()));
+        lines.extend(self.problems.iter().map(|it| format!("** {it}")));
+        lines
+    }
+}
+
+impl RuleVerdict {
+    fn section(&self, findings: &[Finding]) -> Vec<String> {
+        let word = if self.verdict == Outcome::Holds { "holds" } else { self.verdict.word() };
+        let mut lines =
+            vec![String::new(), format!("`{}` ({}) {word}", self.name, self.description())];
+        lines.extend(findings.iter().map(|it| format!("  {:<9}  {}", it.label, it.text)));
+        lines
+    }
+}
+
 impl fmt::Display for Verdict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut lines = vec![format!("{}: {}", self.outcome.word(), self.summary())];
-        lines.extend(self.problems.iter().map(|it| format!("** {it}")));
+        let mut lines = self.first_lines();
         lines.extend(self.setting());
         let mut limits: Vec<_> = self.limits.iter().collect();
         limits.sort_by_key(|it| it.verdict == Outcome::Holds);
         for limit in limits {
-            let word = if limit.verdict == Outcome::Holds { "holds" } else { limit.verdict.word() };
-            lines.extend([
-                String::new(),
-                format!("`{}` ({}) {word}", limit.name, limit.description()),
-            ]);
-            lines.extend(
-                limit.findings().iter().map(|it| format!("  {:<9}  {}", it.label, it.text)),
-            );
+            lines.extend(limit.section(&limit.findings()));
         }
         lines.extend(self.left_out.first().map(|_| String::new()));
         lines.extend(self.left_out.iter().map(|it| format!("left out: {it}")));
         lines.extend(self.legend().first().map(|_| String::new()));
         lines.extend(self.legend().iter().map(|it| (*it).to_owned()));
-        f.write_str(&lines.iter().map(|it| printable(it)).collect::<Vec<_>>().join("\n"))
+        f.write_str(&to_text(&lines))
     }
+}
+
+fn to_text(lines: &[String]) -> String {
+    lines.iter().map(|it| printable(it)).collect::<Vec<_>>().join("\n")
 }
 
 /// A line with the threshold `bound`, if its figure has one.

@@ -371,6 +371,11 @@ impl Context<'_> {
             overshoot: match self.thresholds.overshoot {
                 Some(OvershootBound::Units(units)) => Some(units as f64),
                 Some(OvershootBound::Ppm(ppm)) => Some(burst as f64 * of_ppm(ppm) / 100.0),
+                // The pace of a queue does not depend on its burst. Each peer may send one call too.
+                None if figures.is_by_turns => {
+                    let peers = self.recording.cluster.members.len().saturating_sub(1) as u64;
+                    default_overshoot(self.recording, rule).map(|units| units.min(peers) as f64)
+                }
                 None => default_overshoot(self.recording, rule).map(|units| units as f64),
             },
             lasting_overshoot: figures.lasting_overshoot.and(must_settle.then_some(0.0)),

@@ -5,7 +5,7 @@ use super::parameters::ComparedParameters;
 use super::series::Series;
 use super::{ComparisonSetup, KEY, bin_ns, start_unix_ns};
 use crate::clock::SECOND;
-use crate::scenario::{Scenario, SimAlgorithm};
+use crate::scenario::{Mode, Scenario, SimAlgorithm};
 use crate::simulation::Simulation;
 
 /// The largest simulated cluster. The work grows with the square of the size.
@@ -26,8 +26,8 @@ pub struct ClusterMeasurements {
     pub worst_period: PeakWindow,
 }
 
-/// Runs the traffic of `setup` through `algorithm` on `nodes` nodes, with 1 ms links, a `max_wait`
-/// of 5 ms and exact clocks.
+/// Runs the traffic of `setup` through `algorithm` on `nodes` nodes, in the default mode, with 1 ms
+/// links, a `max_wait` of 5 ms and exact clocks.
 ///
 /// # Errors
 /// Fails with a message for the user if the parameters cannot be simulated.
@@ -82,7 +82,8 @@ fn scenario(
     seed: u64,
     nodes: usize,
 ) -> Scenario {
-    let mut scenario = Scenario::new(nodes, parameters.spec(algorithm), seed);
+    let mut scenario =
+        Scenario::new(nodes, parameters.spec(algorithm), seed).in_mode(Mode::Default);
     scenario.unix_ns = start_unix_ns(parameters.rate.period_ns);
     // Inspect rarely: a comparison ignores the invariants, which the simulator's own runs check.
     scenario.inspect_every_ns = SECOND;

@@ -2,19 +2,19 @@
 
 use super::{CallerWait, FleetFault, FleetFigures, FleetKeys, FleetRun, LAN_NS};
 use crate::clock::{MS, SECOND};
-use crate::scenario::{LimitSpec, SimAlgorithm};
+use crate::scenario::{LimitSpec, Mode, SimAlgorithm};
 
 const LIMITS: [&str; 4] = ["5/15m", "10/s", "100/min", "100/s"];
 const SIZES: [usize; 3] = [3, 8, 16];
 /// The default checks per second on each member.
 const ZIPF_PER_S: u64 = 10_000;
 const NEW_PER_S: u64 = 300;
-const HEAD: &str = "| limit | keys | checks/s | N | round trip | wait | needless | of bursts | overshoot \
+const HEAD: &str = "| limit | mode | keys | checks/s | N | round trip | wait | needless | of bursts | overshoot \
                     | utilisation | `share` | deferred | p99 | batches/s | messages/s |\n\
-                    |---|---|---|---|---|---|---|---|---|---|---|---|---|---|---|";
+                    |---|---|---|---|---|---|---|---|---|---|---|---|---|---|---|---|";
 
-const FAULT_HEAD: &str = "| limit | keys | N | fault | late peers | needless | of bursts | honest p99 \
-                          | overshoot |\n|---|---|---|---|---|---|---|---|---|";
+const FAULT_HEAD: &str = "| limit | mode | keys | N | fault | late peers | needless | of bursts | honest p99 \
+                          | overshoot |\n|---|---|---|---|---|---|---|---|---|---|";
 
 /// The runs that a command line selects.
 #[derive(Clone, Debug, Default)]
@@ -22,6 +22,7 @@ pub struct FleetTable {
     limits: Vec<(String, LimitSpec)>,
     keys: Vec<FleetKeys>,
     sizes: Vec<usize>,
+    modes: Vec<Mode>,
     round_trips_ns: Vec<u64>,
     wait: Option<CallerWait>,
     per_s: Option<u64>,
@@ -32,13 +33,14 @@ pub struct FleetTable {
 }
 
 impl FleetTable {
-    /// Parses the arguments of `rlnode-sim fleet`, apart from the `sizes` and the `algorithm`.
+    /// Parses the arguments of `rlnode-sim fleet`, apart from the `sizes`, the `modes` and the `algorithm`.
     ///
     /// # Errors
     /// Names the argument that is unknown or out of range.
     pub fn parse(
         words: &[String],
         sizes: Vec<usize>,
+        modes: Vec<Mode>,
         algorithm: SimAlgorithm,
     ) -> Result<Self, String> {
         if let Some(size) =
@@ -46,7 +48,7 @@ impl FleetTable {
         {
             return Err(format!("`N={size}` is not from 2 to {}", limiter::internals::MEMBERS_MAX));
         }
-        let mut table = Self { sizes, ..Self::default() };
+        let mut table = Self { sizes, modes, ..Self::default() };
         for word in words {
             let (name, value) = word.split_once('=').unwrap_or((word, ""));
             let number = || {
@@ -85,10 +87,13 @@ impl FleetTable {
         let mut violations = 0;
         for (name, limit) in &self.limits {
             for run in self.runs(*limit).into_iter().flat_map(|run| self.with_faults(run)) {
-                let figures = run.measure()?;
-                emit(&row(name, &run, &figures));
-                figures.violations.iter().for_each(|what| emit(&format!("BROKEN: {what}")));
-                violations += figures.violations.len() as u64;
+                for &mode in &self.modes {
+                    let run = FleetRun { limit: limit.in_mode(mode, run.nodes), ..run };
+                    let figures = run.measure()?;
+                    emit(&format!("| `{name}` | {} {}", mode.as_str(), cells(&run, &figures)));
+                    figures.violations.iter().for_each(|what| emit(&format!("BROKEN: {what}")));
+                    violations += figures.violations.len() as u64;
+                }
             }
         }
         Ok(violations)
@@ -155,7 +160,8 @@ fn parse_limit(word: &str) -> Option<LimitSpec> {
     Some(LimitSpec::balanced(count, count, times.checked_mul(unit_s * SECOND)?))
 }
 
-fn row(limit: &str, run: &FleetRun, figures: &FleetFigures) -> String {
+/// The cells of a row, after those of the limit and the mode.
+fn cells(run: &FleetRun, figures: &FleetFigures) -> String {
     let keys = match run.keys {
         FleetKeys::Zipf => "Zipf",
         FleetKeys::New => "new",
@@ -163,7 +169,7 @@ fn row(limit: &str, run: &FleetRun, figures: &FleetFigures) -> String {
     };
     if let Some(fault) = run.fault {
         return format!(
-            "| `{limit}` | {keys} | {} | {} | {} | {:.2} % | {:.2} % | {:.1} ms | {} |",
+            "| {keys} | {} | {} | {} | {:.2} % | {:.2} % | {:.1} ms | {} |",
             run.nodes,
             fault.as_str(),
             if run.waits_for_late_peers { "waiting" } else { "skipping" },
@@ -179,7 +185,7 @@ fn row(limit: &str, run: &FleetRun, figures: &FleetFigures) -> String {
         ns => format!("{} ms", ns / MS),
     };
     format!(
-        "| `{limit}` | {keys} | {} | {} | {round_trip} | {wait} | {:.3} % | {:.2} % | {} | {:.1} % \
+        "| {keys} | {} | {} | {round_trip} | {wait} | {:.3} % | {:.2} % | {} | {:.1} % \
          | {:.1} % | {:.2} % | {:.1} ms | {:.0} | {:.0} |",
         run.per_s,
         run.nodes,

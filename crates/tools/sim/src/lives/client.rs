@@ -100,13 +100,10 @@ impl LifeClient<'_> {
         let mut key = Field::new(KEY_FIELD);
         key.add(request.key);
         let readings = Readings {
-            endpoints: [request.endpoint.to_vec()].into(),
             is_case_sensitive: true,
-            key,
-            attributes: Vec::new(),
             costs: request.costs.clone(),
             details: request.details,
-            ambiguity: None,
+            ..Readings::new(request.endpoint.to_vec(), key)
         };
         let limiter = Arc::clone(&self.limiter);
         let checked = limiter.check_readings(self.local_ns, &readings, false);

@@ -9,7 +9,7 @@ use super::{LifeRun, LifeTally};
 use crate::clock::{MS, SECOND};
 use crate::network::{LinkMatrix, Partition};
 use crate::process::SimProcess;
-use crate::scenario::{LimitSpec, Scenario, all_nodes};
+use crate::scenario::{LimitSpec, Mode, Scenario, all_nodes};
 use crate::simulation::Simulation;
 
 pub(super) const TICK_NS: u64 = 20 * MS;
@@ -27,6 +27,8 @@ pub(super) struct LifeDriver {
     pub(super) lost_ns: u64,
     /// When the last partition or pause ends.
     pub(super) split_until_ns: u64,
+    /// The mode of the limits, unless the life draws their overdraft itself.
+    pub(super) mode: Mode,
     pub(super) tally: LifeTally,
     pub(super) violations: Vec<String>,
 }
@@ -57,10 +59,14 @@ impl LifeDriver {
             keep_notes: narrates,
             ..Scenario::new(nodes, specs[0], seed)
         };
+        // The mode takes no draw, so that it changes none of a seed's faults.
+        let mode = if seed % 2 == 1 { Mode::Default } else { Mode::Balanced };
+        scenario = scenario.in_mode(mode);
         scenario.clocks.iter_mut().for_each(|clock| clock.offset_ns += HEAD_START_NS);
         let mut driver = Self {
             simulation: Simulation::new(scenario)?,
             rng,
+            mode,
             oracle: UsageOracle::new(nodes, accounts),
             hosts: (0..nodes).map(|_| SimHost::default()).collect(),
             is_whole: false,

@@ -4,7 +4,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use cluster::Restored;
-use limiter::{Limiter, Plan};
+use limiter::internals::{Fitting, QuotaFit};
+use limiter::{Limiter, Overdraft, Plan};
 use persist::{HEAD_START_NS, HostClocks};
 
 use super::drive::{LifeDriver, TICK_NS};
@@ -13,6 +14,7 @@ use super::folder::SimFolder;
 use super::saving::{SimHandover, SimStorage};
 use crate::clock::{MS, SECOND};
 use crate::process::SimProcess;
+use crate::scenario::Mode;
 use crate::simulation::{SimNode, Simulation};
 
 /// Usage waits for a batch for at most the failure timeout and a sync interval.
@@ -34,8 +36,8 @@ pub(super) struct SimHost {
     forks: u64,
     /// Its configuration file. Without one, it has the limits of the scenario.
     pub(super) file: Option<Rc<FeatureFile>>,
-    /// The limits that it has instead of a file, and which never change.
-    fixed_plan: Option<fn() -> Plan>,
+    /// The limits that it has instead of a file.
+    fixed_plan: Option<FixedPlan>,
     /// The file that its latest process has loaded.
     pub(super) loaded: Option<Rc<FeatureFile>>,
     /// How many processes it has begun to start.
@@ -54,10 +56,19 @@ pub(super) enum HostPhase {
     Down(u64),
 }
 
+#[derive(Clone, Debug)]
+struct FixedPlan {
+    compile: fn(&Overdraft) -> Plan,
+    overdraft: Overdraft,
+}
+
 impl SimHost {
     fn load_file(&mut self) -> Option<Plan> {
         self.loaded.clone_from(&self.file);
-        self.file.as_ref().map(|file| file.to_plan()).or_else(|| Some(self.fixed_plan?()))
+        self.file
+            .as_ref()
+            .map(|file| file.to_plan())
+            .or_else(|| self.fixed_plan.as_ref().map(|it| (it.compile)(&it.overdraft)))
     }
 }
 
@@ -80,13 +91,34 @@ impl LifeDriver {
         }
     }
 
-    /// Like [`Self::begin_with`], for limits that never change.
-    pub(super) fn begin_with_plan(&mut self, plan: fn() -> Plan) {
+    /// Like [`Self::begin_with`], for limits without a file. `compile` gets the overdraft of the life's mode.
+    pub(super) fn begin_with_plan(&mut self, compile: fn(&Overdraft) -> Plan) {
+        let fit = QuotaFit::new(self.hosts.len());
+        let fitting = Fitting { fit, overrides: Vec::new(), is_own_late: false };
+        let overdraft = match self.mode {
+            Mode::Default => Overdraft::default().with_fitting(fitting),
+            Mode::Balanced => Overdraft::default(),
+        };
         for (node, host) in self.hosts.iter_mut().enumerate() {
             self.simulation.stop(node, false);
-            let fixed_plan = Some(plan);
+            let fixed_plan = Some(FixedPlan { compile, overdraft: overdraft.clone() });
             *host = SimHost { phase: HostPhase::Down(0), fixed_plan, ..SimHost::default() };
         }
+    }
+
+    /// Gives a host that [has begun with a plan](Self::begin_with_plan) another one, for its next reload or start.
+    pub(super) fn set_plan(&mut self, node: usize, compile: fn(&Overdraft) -> Plan) {
+        self.hosts[node].fixed_plan.as_mut().expect("the host has a plan").compile = compile;
+    }
+
+    /// Stops the process, and runs until it has ended. The next one starts in a new boot.
+    pub(super) fn reboot(&mut self, node: usize) -> Result<(), String> {
+        self.stop(node, false)?;
+        while !matches!(self.hosts[node].phase, HostPhase::Down(_)) {
+            self.tick()?;
+        }
+        self.hosts[node].reboots += 1;
+        Ok(())
     }
 
     pub(super) fn stop(&mut self, node: usize, hands_over: bool) -> Result<(), String> {
@@ -193,7 +225,7 @@ impl LifeDriver {
         }
     }
 
-    fn reload(&mut self, node: usize) {
+    pub(super) fn reload(&mut self, node: usize) {
         let plan = self.hosts[node].load_file().expect("only a file can change");
         let (process, local_ns) = self.simulation.running(node);
         process.limiter.replace(local_ns, plan).expect("the memory suffices for every file");

@@ -1,8 +1,8 @@
 //! Runs in which nodes stop, crash, hand over and start from any folder, while the network splits.
 //!
-//! A seed has four *lives*, which differ only in their clients. Those of `plain` use limits that never
+//! A seed has five *lives*, which differ only in their clients. Those of `plain` use limits that never
 //! change. Those of `features` meet lockouts, billing days and changing quotas. Those of `named`
-//! name their plans, and those of `periods` close a day and a month.
+//! name their plans, and those of `periods` close a day and a month. In `mistakes`, a host has a wrong clock or no limits.
 //!
 //! `drive` draws the faults, and `client` sends the requests. `host` ends, starts and reloads the
 //! processes. `saving` runs their real journals and handovers, on the disks of `folder`. `oracle`
@@ -13,6 +13,7 @@ mod drive;
 mod features;
 mod folder;
 mod host;
+mod mistakes;
 mod named;
 mod oracle;
 mod periods;
@@ -46,7 +47,7 @@ pub struct LifeRun {
 /// Fails if the limiter rejects the parameters.
 pub fn run(seed: u64, narrates: bool) -> Result<LifeRun, String> {
     let mut run = plain::run(seed, narrates)?;
-    for life in [features::run, named::run, periods::run] {
+    for life in [features::run, named::run, periods::run, mistakes::run] {
         let next = life(seed, narrates, run.fingerprint)?;
         run.tally.add(next.tally);
         run.violations.extend(next.violations);

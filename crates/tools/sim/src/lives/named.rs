@@ -3,7 +3,7 @@
 //! It has the faults of the other lives, and in one life of four a flood of strangers that overfills the store.
 //! Under the largest plan, every node must then count all that any plan has admitted.
 
-use limiter::{Limit, Op, Plan, Request, Selector, Unmatched};
+use limiter::{Limit, Op, Overdraft, Plan, Request, Selector, Unmatched};
 use rng::Rng;
 
 use super::LifeRun;
@@ -57,12 +57,13 @@ pub(super) fn run(
     Ok(driver.finish())
 }
 
-fn plan() -> Plan {
+fn plan(overdraft: &Overdraft) -> Plan {
     let limits = ALGORITHMS.into_iter().enumerate().map(|(index, algorithm)| {
         let quota = |units| LimitSpec::balanced(units, units, YEAR_NS).by(algorithm).quota();
         let plans = PLANS[..UNKNOWN].iter().map(|(name, units)| (*name, quota(*units)));
         Limit::new(format!("limit-{index}"), quota(PLANS[UNKNOWN].1))
             .with_selector(Selector::default().with_endpoints([endpoint(index)]))
+            .with_overdraft(overdraft.clone())
             .with_named_plans("plan", plans)
     });
     Plan::compile(limits.collect(), Unmatched::Deny).expect("the limits are valid")

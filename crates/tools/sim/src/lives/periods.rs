@@ -7,8 +7,8 @@
 
 use limiter::internals::{KeyReport, ListedPeriod, Omission};
 use limiter::{
-    BillingDay, Calendar, CalendarSpan, CustomerPlan, CustomerTable, Limit, Op, Operation, Plan,
-    Quota, Selector, Unmatched, Window,
+    BillingDay, Calendar, CalendarSpan, CustomerPlan, CustomerTable, Limit, Op, Operation,
+    Overdraft, Plan, Quota, Selector, Unmatched, Window,
 };
 use rng::Rng;
 
@@ -22,7 +22,7 @@ use crate::scenario::{LimitSpec, MIDNIGHT_NS, endpoint};
 
 /// Both periods end at [`MIDNIGHT_NS`], which begins 15 January in this zone too.
 const ZONE: &str = "Europe/London";
-const SPANS: [CalendarSpan; 2] = [CalendarSpan::Day, CalendarSpan::Month];
+pub(super) const SPANS: [CalendarSpan; 2] = [CalendarSpan::Day, CalendarSpan::Month];
 const UNITS: u64 = 2_000;
 /// Each limit's table lists the first keys, and the first of those are unlimited.
 const LISTED_KEYS: usize = 12;
@@ -64,7 +64,7 @@ pub(super) fn run(
     driver.narrate(0, || {
         format!("midnight comes at {seconds} s; floods: {has_floods}; named plans: {names_plans}")
     });
-    driver.begin_with_plan(if names_plans { || plan(true) } else { || plan(false) });
+    driver.begin_with_plan(if names_plans { |it| plan(true, it) } else { |it| plan(false, it) });
     driver.recover(SECOND, |_| {})?;
 
     let mut clients = PeriodClients { has_floods, flooded: 0, names_plans, plan_rng };
@@ -85,15 +85,22 @@ pub(super) fn run(
     Ok(driver.finish())
 }
 
-fn plan(names_plans: bool) -> Plan {
+/// The limit with the span `index` of [`SPANS`].
+pub(super) fn calendar_limit(index: usize, overdraft: &Overdraft) -> Limit {
+    Limit::new(limit_name(index), calendar_quota(index, UNITS))
+        .with_selector(Selector::default().with_endpoints([endpoint(index)]))
+        .with_overdraft(overdraft.clone())
+}
+
+fn calendar_quota(index: usize, limit: u64) -> Quota {
     let day = BillingDay::new(1, 15).expect("the day exists");
+    let window = Window::Calendar(Calendar::new(SPANS[index], ZONE).expect("the zone exists"));
+    Quota::FixedWindow { limit, window }.with_billing_day(day)
+}
+
+fn plan(names_plans: bool, overdraft: &Overdraft) -> Plan {
     let limits = [0, 1].map(|index| {
-        let calendar = Calendar::new(SPANS[index], ZONE).expect("the zone exists");
-        let window = Window::Calendar(calendar);
-        let quota =
-            |limit| Quota::FixedWindow { limit, window: window.clone() }.with_billing_day(day);
-        let limit = Limit::new(limit_name(index), quota(UNITS))
-            .with_selector(Selector::default().with_endpoints([endpoint(index)]));
+        let (limit, quota) = (calendar_limit(index, overdraft), |it| calendar_quota(index, it));
         let plans = PLANS.map(|(name, units)| (name, units.map_or(Quota::Unlimited, quota)));
         if names_plans { limit.with_named_plans("plan", plans) } else { limit }
     });
@@ -109,7 +116,7 @@ fn plan(names_plans: bool) -> Plan {
     })
 }
 
-fn limit_name(index: usize) -> String {
+pub(super) fn limit_name(index: usize) -> String {
     format!("limit-{index}")
 }
 

@@ -5,7 +5,7 @@ use std::fmt;
 /// The figures of one or more lives.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LifeTally {
-    /// The lives. Each seed has four.
+    /// The lives. Each seed has five.
     pub lives: u64,
     /// The processes that were killed.
     pub kills: u64,
@@ -47,6 +47,12 @@ pub struct LifeTally {
     pub plan_changes: u64,
     /// The usage of such keys.
     pub named: Judgements,
+    /// The hosts whose wall clock was wrong for a while.
+    pub wrong_clocks: u64,
+    /// The hosts that lacked the limits for a while.
+    pub lacked_limits: u64,
+    /// The totals in the lives of those two. One is in doubt if a list calls it partial.
+    pub mistakes: Judgements,
     /// The totals of finished periods.
     pub previous: Judgements,
     /// The usage of the keys in plain lives.
@@ -83,7 +89,7 @@ impl LifeTally {
     }
 
     /// Each count of events, with its name in the summary.
-    pub fn events(&mut self) -> [(&'static str, &mut u64); 20] {
+    pub fn events(&mut self) -> [(&'static str, &mut u64); 22] {
         [
             ("lives", &mut self.lives),
             ("kills", &mut self.kills),
@@ -105,11 +111,13 @@ impl LifeTally {
             ("recalls", &mut self.recalls),
             ("floods", &mut self.floods),
             ("changes of named plans", &mut self.plan_changes),
+            ("wrong clocks", &mut self.wrong_clocks),
+            ("hosts without limits", &mut self.lacked_limits),
         ]
     }
 
     /// The judgements of each model, with its name in the summary.
-    pub fn judgements(&mut self) -> [(&'static str, &mut Judgements); 7] {
+    pub fn judgements(&mut self) -> [(&'static str, &mut Judgements); 8] {
         [
             ("plain keys", &mut self.plain),
             ("plans", &mut self.plans),
@@ -118,6 +126,7 @@ impl LifeTally {
             ("blocks", &mut self.blocks),
             ("named plans", &mut self.named),
             ("finished periods", &mut self.previous),
+            ("totals after mistakes", &mut self.mistakes),
         ]
     }
 }

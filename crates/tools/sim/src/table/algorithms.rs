@@ -9,7 +9,7 @@ use crate::attack::Family;
 use crate::attack::finds::AttackFinds;
 use crate::clock::{MS, SECOND};
 use crate::outage::{OutageKind, outage};
-use crate::scenario::{LimitSpec, Scenario, ScriptAction, SimAlgorithm, halves};
+use crate::scenario::{LimitSpec, Mode, Scenario, ScriptAction, SimAlgorithm, halves};
 use crate::workload::{NodeSpread, PoissonLoad, WorkloadBuilder};
 
 const HOUR: u64 = 3_600 * SECOND;
@@ -142,23 +142,28 @@ const OVERSHOOT_AND_UTILISATION: &str = "overshoot in % of B; utilisation in %";
 ///
 /// # Errors
 /// Fails if the limiter rejects the parameters.
-pub(super) fn print(sizes: &[usize], emit: &mut impl FnMut(&str)) -> Result<usize, String> {
+pub(super) fn print(
+    sizes: &[usize],
+    modes: &[Mode],
+    emit: &mut impl FnMut(&str),
+) -> Result<usize, String> {
     let names: Vec<String> = AlgorithmColumn::all().map(AlgorithmColumn::name).collect();
-    emit(&format!("| workload | figures | N | {} |", names.join(" | ")));
-    emit(&format!("|---|---|---|{}", "---|".repeat(names.len())));
+    emit(&format!("| workload | figures | N | mode | {} |", names.join(" | ")));
+    emit(&format!("|---|---|---|---|{}", "---|".repeat(names.len())));
     let mut total = 0;
     for row in ROWS {
-        for nodes in sizes {
+        for (nodes, mode) in sizes.iter().flat_map(|it| modes.iter().map(|mode| (*it, *mode))) {
             let (mut cells, mut violations) = (Vec::new(), Vec::new());
             for column in AlgorithmColumn::all() {
-                let mut runner = RowRunner::default();
-                cells.push((row.make)(&mut runner, *nodes, column)?);
+                let mut runner = RowRunner::new(mode);
+                cells.push((row.make)(&mut runner, nodes, column)?);
                 let found = runner.violations.into_iter();
                 violations
                     .extend(found.map(|what| format!("{}: {}: {what}", row.name, column.name())));
             }
-            emit(&format!("| {} | {} | {nodes} | {} |", row.name, row.figures, cells.join(" | ")));
-            violations.iter().for_each(|what| emit(&format!("BROKEN: {what}")));
+            let (mode, cells) = (mode.as_str(), cells.join(" | "));
+            emit(&format!("| {} | {} | {nodes} | {mode} | {cells} |", row.name, row.figures));
+            violations.iter().for_each(|what| emit(&format!("BROKEN: {mode}: {what}")));
             total += violations.len();
         }
     }

@@ -5,6 +5,8 @@ use super::figure::{Figure, OVERSHOOT, UTILISATION};
 use super::steady::{default_limit, flow};
 use super::{Measured, RequirementRow, RowRunner, SIZES, keep_max};
 use crate::clock::{MS, SECOND};
+use crate::fleet::LAN_NS;
+use crate::network::LinkMatrix;
 use crate::report::percent;
 use crate::scenario::{LimitSpec, Scenario};
 use crate::workload::{NodeSpread, PoissonLoad, WorkloadBuilder, seconds};
@@ -17,18 +19,33 @@ pub(super) const ROWS: &[RequirementRow] = &[
         scenario: "B on every node at once",
         figures: &[
             Figure::new("overshoot if within 5 ms", 1).at_most(5.0),
-            Figure::new("within 100 ms", 1).at_most(5.0),
+            Figure::new("within 100 ms", 1).at_most(5.0).by_default_per_peer(10.0),
             Figure::new("within 3 ms after two nodes at 0.95x", 1).at_most(5.0),
         ],
         sizes: &SIZES,
         measure: everywhere_at_once,
     },
     RequirementRow {
+        number: 4,
+        scenario: "one caller, each request at the next node and 1 ms later",
+        figures: &[
+            Figure::new("units over with B = 10, 5/s", 1)
+                .at_most(2.0)
+                .by_default_per_peer(1.0)
+                .up_to_nodes(10),
+            Figure::new("with 100/min", 1).at_most(2.0).by_default_per_peer(1.0).up_to_nodes(10),
+        ],
+        sizes: &[2, 3, 5, 10],
+        measure: round_robin,
+    },
+    RequirementRow {
         number: 5,
         scenario: "usage just under the flush threshold, then a burst",
         figures: &[
-            OVERSHOOT.at_most(20.0),
-            Figure::new("beside a key that uses up the flush budget", 1).at_most(20.0),
+            OVERSHOOT.at_most(20.0).by_default_per_peer(10.0),
+            Figure::new("beside a key that uses up the flush budget", 1)
+                .at_most(20.0)
+                .by_default_per_peer(10.0),
         ],
         sizes: &[2, 3, 5, 10],
         measure: under_flush_threshold,
@@ -82,7 +99,7 @@ pub(super) const ROWS: &[RequirementRow] = &[
         figures: &[
             Figure::new("utilisation at 0.9x", 1).at_least(98.0).up_to_nodes(10),
             Figure::new("at 1.5x", 1).at_least(98.0).up_to_nodes(10),
-            Figure::new("overshoot at 20x", 1).at_most(10.0),
+            Figure::new("overshoot at 20x", 1).at_most(10.0).by_default_per_peer(60.0),
             Figure::new("units over after 3 calls per node in 1 ms", 1).at_most(0.0),
         ],
         sizes: &SIZES,
@@ -94,8 +111,10 @@ pub(super) const ROWS: &[RequirementRow] = &[
         figures: &[
             Figure::new("utilisation at 0.9x", 1).at_least(98.0).up_to_nodes(10),
             Figure::new("at 1.5x", 1).at_least(98.0).up_to_nodes(10),
-            Figure::new("overshoot at 20x", 1).at_most(12.0),
-            Figure::new("units over after 3 calls per node in 1 ms", 1).at_most(0.0),
+            Figure::new("overshoot at 20x", 1).at_most(12.0).by_default_per_peer(10.0),
+            Figure::new("units over after 3 calls per node in 1 ms", 1)
+                .at_most(0.0)
+                .by_default_per_peer(2.0),
         ],
         sizes: &SIZES,
         measure: |runner, nodes| small(runner, nodes, LimitSpec::balanced(20, 20, SECOND)),
@@ -106,8 +125,10 @@ pub(super) const ROWS: &[RequirementRow] = &[
         figures: &[
             Figure::new("utilisation at 0.9x", 1).at_least(95.0).up_to_nodes(10),
             Figure::new("at 1.5x", 1).at_least(95.0).up_to_nodes(10),
-            Figure::new("overshoot at 20x", 1).at_most(0.0),
-            Figure::new("units over after 3 calls per node in 1 ms", 1).at_most(0.0),
+            Figure::new("overshoot at 20x", 1).at_most(0.0).by_default_per_peer(20.0),
+            Figure::new("units over after 3 calls per node in 1 ms", 1)
+                .at_most(0.0)
+                .by_default_per_peer(3.0),
         ],
         sizes: &[3, 5, 10, 50],
         measure: |runner, nodes| small(runner, nodes, LimitSpec::balanced(5, 5, SECOND)),
@@ -119,8 +140,10 @@ pub(super) const ROWS: &[RequirementRow] = &[
         figures: &[
             Figure::new("utilisation at 0.9x", 1).at_least(95.0),
             Figure::new("at 1.5x", 1).at_least(95.0),
-            Figure::new("overshoot at 20x", 1).at_most(20.0),
-            Figure::new("units over after 3 calls per node in 1 ms", 1).at_most(0.0),
+            Figure::new("overshoot at 20x", 1).at_most(20.0).by_default_per_peer(20.0),
+            Figure::new("units over after 3 calls per node in 1 ms", 1)
+                .at_most(0.0)
+                .by_default_per_peer(3.0),
         ],
         sizes: &[2],
         measure: |runner, nodes| small(runner, nodes, LimitSpec::balanced(5, 5, SECOND)),
@@ -131,7 +154,7 @@ pub(super) const ROWS: &[RequirementRow] = &[
         figures: &[
             Figure::new("utilisation at 0.9x", 1).at_least(95.0),
             Figure::new("at 1.5x", 1).at_least(95.0),
-            Figure::new("overshoot at 20x", 1).at_most(0.0),
+            Figure::new("overshoot at 20x", 1).at_most(0.0).by_default_per_peer(20.0),
             Figure::new("units over after 3 calls per node in 1 ms", 1).at_most(0.0),
         ],
         sizes: &[2, 3, 5, 10],
@@ -141,7 +164,9 @@ pub(super) const ROWS: &[RequirementRow] = &[
         number: 10,
         scenario: "logins, 5 per 15 min",
         figures: &[
-            Figure::new("units over with guesses on all nodes", 1).at_most(0.0),
+            Figure::new("units over with guesses on all nodes", 1)
+                .at_most(0.0)
+                .by_default_per_peer(1.0),
             Figure::new("% of honest logins admitted", 1).at_least(99.9),
         ],
         sizes: &[2, 3, 5, 10],
@@ -193,6 +218,25 @@ fn everywhere_at_once(runner: &mut RowRunner, nodes: usize) -> Measured {
             scenario.arrivals = workload.done();
             scenario.quiet_ns = 2 * SECOND;
             keep_max(&mut worst[index], runner.simulate(&scenario)?.overshoot_percent);
+        }
+    }
+    Ok(worst.to_vec())
+}
+
+fn round_robin(runner: &mut RowRunner, nodes: usize) -> Measured {
+    let limits = [LimitSpec::balanced(10, 5, SECOND), LimitSpec::balanced(100, 100, 60 * SECOND)];
+    let mut worst = [0.0; 2];
+    for seed in 0..runner.extent(10, 2) {
+        for (limit, worst) in limits.iter().zip(&mut worst) {
+            let mut scenario = Scenario::new(nodes, *limit, seed);
+            scenario.links = LinkMatrix::even(nodes, LAN_NS / 2);
+            let mut workload = WorkloadBuilder::new(seed);
+            let from_ns = SECOND + workload.rng().below(scenario.sync_interval_ns);
+            for (turn, node) in (0..4 * limit.burst).zip((0..nodes).cycle()) {
+                workload.one(from_ns + turn * MS, node, 0, 1);
+            }
+            scenario.arrivals = workload.done();
+            keep_max(worst, runner.simulate(&scenario)?.overshoot_units);
         }
     }
     Ok(worst.to_vec())

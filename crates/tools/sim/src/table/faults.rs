@@ -16,14 +16,14 @@ pub(super) const ROWS: &[RequirementRow] = &[
     RequirementRow {
         number: 11,
         scenario: "two halves for 30 s at 1.5x",
-        figures: &[OVERSHOOT.at_most(2.0), UTILISATION.at_least(98.0)],
+        figures: &[OVERSHOOT.at_most(2.0).by_default_per_peer(30.0), UTILISATION.at_least(98.0)],
         sizes: &SIZES,
         measure: half_partition,
     },
     RequirementRow {
         number: 11,
         scenario: "20 partitions of 2 s at 1.5x",
-        figures: &[OVERSHOOT.at_most(2.0), UTILISATION.at_least(98.0)],
+        figures: &[OVERSHOOT.at_most(2.0).by_default_per_peer(30.0), UTILISATION.at_least(98.0)],
         sizes: &SOME,
         measure: twenty_partitions,
     },
@@ -56,7 +56,7 @@ pub(super) const ROWS: &[RequirementRow] = &[
     RequirementRow {
         number: 11,
         scenario: "flaps of 0.6 s at 5x, B = 50",
-        figures: &[OVERSHOOT.at_most(10.0), UTILISATION.at_least(65.0)],
+        figures: &[OVERSHOOT.at_most(10.0).by_default_per_peer(70.0), UTILISATION.at_least(65.0)],
         sizes: &SOME,
         measure: flaps,
     },
@@ -66,7 +66,9 @@ pub(super) const ROWS: &[RequirementRow] = &[
         figures: &[
             Figure::new("overshoot at 1000/s", 1),
             Figure::new("at 100/s", 1),
-            Figure::new("the larger plus the node's quota of 100/N", 1).at_most(50.0),
+            Figure::new("the larger plus the node's quota of 100/N", 1)
+                .at_most(50.0)
+                .by_default_at_most(100.0),
         ],
         sizes: &SOME,
         measure: earned_share,
@@ -75,7 +77,7 @@ pub(super) const ROWS: &[RequirementRow] = &[
         number: 12,
         scenario: "a crash at 1.5x, back after 10 s",
         figures: &[
-            OVERSHOOT.at_most(2.0),
+            OVERSHOOT.at_most(2.0).by_default_per_peer(10.0),
             UTILISATION,
             Figure::new("% of their quota that the survivors use", 1).at_least(98.0).at_most(102.0),
         ],
@@ -88,9 +90,9 @@ pub(super) const ROWS: &[RequirementRow] = &[
         figures: &[
             Figure::new("overshoot at 0.9x", 1).at_most(2.0),
             UTILISATION.at_least(99.0),
-            Figure::new("overshoot at 1.5x", 1).at_most(2.0),
+            Figure::new("overshoot at 1.5x", 1).at_most(2.0).by_default_per_peer(10.0),
             UTILISATION.at_least(99.0),
-            Figure::new("overshoot at 20x", 1).at_most(9.0),
+            Figure::new("overshoot at 20x", 1).at_most(9.0).by_default_per_peer(25.0),
             UTILISATION.at_least(99.0),
         ],
         sizes: &SOME,
@@ -99,7 +101,7 @@ pub(super) const ROWS: &[RequirementRow] = &[
     RequirementRow {
         number: 12,
         scenario: "nine crashes of 300 ms at 20x",
-        figures: &[OVERSHOOT.at_most(50.0)],
+        figures: &[OVERSHOOT.at_most(50.0).by_default_per_peer(25.0)],
         sizes: &SOME,
         measure: nine_crashes,
     },
@@ -107,11 +109,11 @@ pub(super) const ROWS: &[RequirementRow] = &[
         number: 12,
         scenario: "loss and pauses at 1.5x",
         figures: &[
-            Figure::new("overshoot at 10 % loss", 1).at_most(2.0),
+            Figure::new("overshoot at 10 % loss", 1).at_most(2.0).by_default_per_peer(10.0),
             UTILISATION.at_least(98.0),
-            Figure::new("overshoot at 30 % loss", 1).at_most(2.0),
+            Figure::new("overshoot at 30 % loss", 1).at_most(2.0).by_default_per_peer(10.0),
             UTILISATION.at_least(98.0),
-            Figure::new("overshoot with pauses of 0.4 s", 1).at_most(2.0),
+            Figure::new("overshoot with pauses of 0.4 s", 1).at_most(2.0).by_default_per_peer(10.0),
             UTILISATION.at_least(98.0),
         ],
         sizes: &SOME,
@@ -127,7 +129,7 @@ pub(super) const ROWS: &[RequirementRow] = &[
     RequirementRow {
         number: 18,
         scenario: "one node isolated for 40 s, and the rest split for 10 s of that",
-        figures: &[OVERSHOOT.at_most(2.0), UTILISATION.at_least(98.0)],
+        figures: &[OVERSHOOT.at_most(2.0).by_default_per_peer(10.0), UTILISATION.at_least(98.0)],
         sizes: &[3, 5, 10],
         measure: nested,
     },

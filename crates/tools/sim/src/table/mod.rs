@@ -1,6 +1,7 @@
 //! The table of the cluster's accuracy requirements.
 //!
-//! Each row measures some figures of the real code, and judges them by their bounds.
+//! Each row measures some figures of the real code, and judges them by their bounds. A cell has those
+//! of the default mode, and then those of a balanced limit.
 
 mod algorithms;
 mod bursts;
@@ -16,7 +17,7 @@ use compact::CompactSort;
 use self::figure::Figure;
 use crate::record::RunRecord;
 use crate::report::{SimReport, simulate};
-use crate::scenario::Scenario;
+use crate::scenario::{Mode, Scenario};
 
 /// The sizes of clusters that the table has columns for.
 pub const SIZES: [usize; 5] = [2, 3, 5, 10, 50];
@@ -38,8 +39,8 @@ struct RequirementRow {
     measure: fn(&mut RowRunner, usize) -> Measured,
 }
 
-/// The result of one row for one cluster size.
-#[derive(Debug, Default)]
+/// The result of one row for one cluster size and mode.
+#[derive(Debug)]
 struct JudgedCell {
     text: String,
     /// A line for each missed bound and each broken invariant.
@@ -52,14 +53,15 @@ impl RequirementRow {
     }
 
     fn judge(&self, mut runner: RowRunner, nodes: usize) -> Result<JudgedCell, String> {
-        let name = self.name();
+        let mode = runner.mode;
+        let name = format!("{}: {}", self.name(), mode.as_str());
         let values = (self.measure)(&mut runner, nodes)?;
         assert_eq!(values.len(), self.figures.len(), "`{name}` measures each of its figures");
         let mut texts = Vec::new();
         let mut failures = Vec::new();
         for (figure, value) in self.figures.iter().zip(values) {
             texts.push(figure.format(value));
-            if !figure.allows(value, nodes) {
+            if !figure.allows(value, nodes, mode) {
                 failures.push(format!("MISSED: {name}: N = {nodes}: {figure}, but it is {value}"));
             }
         }
@@ -68,16 +70,24 @@ impl RequirementRow {
     }
 
     /// Prints the row for `sizes`, and returns the number of its failures.
-    fn print(&self, sizes: &[usize], emit: &mut impl FnMut(&str)) -> Result<usize, String> {
+    fn print(
+        &self,
+        sizes: &[usize],
+        modes: &[Mode],
+        emit: &mut impl FnMut(&str),
+    ) -> Result<usize, String> {
         let mut cells = String::new();
         let mut failures = Vec::new();
         for size in SIZES {
-            let cell = match self.sizes.contains(&size) && sizes.contains(&size) {
-                true => self.judge(RowRunner::default(), size)?,
-                false => JudgedCell::default(),
-            };
-            cells += &format!(" {} |", cell.text);
-            failures.extend(cell.failures);
+            let mut texts = Vec::new();
+            for &mode in
+                modes.iter().filter(|_| self.sizes.contains(&size) && sizes.contains(&size))
+            {
+                let cell = self.judge(RowRunner::new(mode), size)?;
+                texts.push(cell.text);
+                failures.extend(cell.failures);
+            }
+            cells += &format!(" {} |", texts.join(" / "));
         }
         let figures: Vec<String> = self.figures.iter().map(Figure::to_string).collect();
         emit(&format!("| {} | {} |{cells}", self.name(), figures.join("; ")));
@@ -87,14 +97,19 @@ impl RequirementRow {
 }
 
 /// Runs the scenarios of a row and collects their violations.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct RowRunner {
+    mode: Mode,
     /// Whether to run fewer seeds and shorter scenarios, as the tests do. The bounds are the same.
     is_brief: bool,
     violations: Vec<String>,
 }
 
 impl RowRunner {
+    fn new(mode: Mode) -> Self {
+        Self { mode, is_brief: false, violations: Vec::new() }
+    }
+
     /// A number of seeds or a duration: `full`, or `brief` in a brief run.
     fn extent(&self, full: u64, brief: u64) -> u64 {
         if self.is_brief { brief } else { full }
@@ -105,7 +120,7 @@ impl RowRunner {
     }
 
     fn record(&mut self, scenario: &Scenario) -> Result<(RunRecord, SimReport), String> {
-        let (record, report) = simulate(scenario)?;
+        let (record, report) = simulate(&scenario.clone().in_mode(self.mode))?;
         let (nodes, seed) = (scenario.nodes, scenario.seed);
         let violations = record
             .violations
@@ -136,6 +151,7 @@ const ALGORITHMS: &str = "algorithms";
 pub fn print(
     requirements: &[String],
     sizes: &[usize],
+    modes: &[Mode],
     mut emit: impl FnMut(&str),
 ) -> Result<usize, String> {
     let has_algorithms =
@@ -151,10 +167,10 @@ pub fn print(
     }
     let mut failures = 0;
     for row in selected {
-        failures += row.print(sizes, &mut emit)?;
+        failures += row.print(sizes, modes, &mut emit)?;
     }
     if has_algorithms {
-        failures += algorithms::print(sizes, &mut emit)?;
+        failures += algorithms::print(sizes, modes, &mut emit)?;
     }
     Ok(failures)
 }

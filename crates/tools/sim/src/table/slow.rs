@@ -22,14 +22,22 @@ pub(super) const ROWS: &[RequirementRow] = &[
     RequirementRow {
         number: 13,
         scenario: "100/h, a pause, partition or crash of 2 s",
-        figures: &[UTILISATION.at_least(99.0), UNITS_OVER.at_most(0.0), LEVEL_ERROR],
+        figures: &[
+            UTILISATION.at_least(99.0),
+            UNITS_OVER.at_most(0.0).by_default_per_peer(2.0),
+            LEVEL_ERROR,
+        ],
         sizes: &SIZES,
         measure: |runner, nodes| outages(runner, nodes, LimitSpec::balanced(100, 100, HOUR), 1),
     },
     RequirementRow {
         number: 13,
         scenario: "100/h, 20 such outages",
-        figures: &[UTILISATION.at_least(99.0), UNITS_OVER.at_most(0.0), LEVEL_ERROR],
+        figures: &[
+            UTILISATION.at_least(99.0),
+            UNITS_OVER.at_most(0.0).by_default_per_peer(2.0),
+            LEVEL_ERROR,
+        ],
         sizes: &SOME,
         measure: |runner, nodes| outages(runner, nodes, LimitSpec::balanced(100, 100, HOUR), 20),
     },

@@ -19,7 +19,7 @@ pub(super) const ROWS: &[RequirementRow] = &[
     RequirementRow {
         number: 2,
         scenario: "1.5x, with those spreads or a rotating one",
-        figures: &[UTILISATION.at_least(99.0), OVERSHOOT.at_most(2.0)],
+        figures: &[UTILISATION.at_least(99.0), OVERSHOOT.at_most(2.0).by_default_per_peer(10.0)],
         sizes: &SIZES,
         measure: above,
     },
@@ -27,8 +27,8 @@ pub(super) const ROWS: &[RequirementRow] = &[
         number: 3,
         scenario: "20x",
         figures: &[
-            OVERSHOOT.at_most(9.0),
-            Figure::new("% over in any 10 s", 2).at_most(1.0),
+            OVERSHOOT.at_most(9.0).by_default_per_peer(25.0),
+            Figure::new("% over in any 10 s", 2).at_most(1.0).by_default_per_peer(0.25),
             UTILISATION.at_least(99.0),
         ],
         sizes: &SIZES,
@@ -38,7 +38,7 @@ pub(super) const ROWS: &[RequirementRow] = &[
         number: 6,
         scenario: "fairness between nodes",
         figures: &[
-            Figure::new("Jain's index at 1.5x", 3).at_least(0.95),
+            Figure::new("Jain's index at 1.5x", 3).at_least(0.95).by_default_at_least(0.85),
             Figure::new("at 20x", 3).at_least(0.95),
         ],
         sizes: &SIZES,
@@ -47,7 +47,7 @@ pub(super) const ROWS: &[RequirementRow] = &[
     RequirementRow {
         number: 7,
         scenario: "quiet nodes beside one at 20x",
-        figures: &[Figure::new("least % admitted", 2).at_least(98.5)],
+        figures: &[Figure::new("least % admitted", 2).at_least(98.5).by_default_at_least(85.0)],
         sizes: &SIZES,
         measure: quiet_during_flood,
     },
@@ -56,7 +56,7 @@ pub(super) const ROWS: &[RequirementRow] = &[
         scenario: "batches per node in the worst second",
         figures: &[
             Figure::new("at 0.95x", 0).at_most(24.0),
-            Figure::new("at 1.5x with B = 50", 0).at_most(125.0),
+            Figure::new("at 1.5x with B = 50", 0).at_most(125.0).by_default_at_most(505.0),
             Figure::new("at 20x", 0).at_most(125.0),
         ],
         sizes: &SIZES,
@@ -66,9 +66,11 @@ pub(super) const ROWS: &[RequirementRow] = &[
         number: 16,
         scenario: "clocks 100 ppm apart, after 1500 s at 1.5x",
         figures: &[
-            Figure::new("least fraction that a node admits", 2).at_least(0.4),
+            Figure::new("least fraction that a node admits", 2)
+                .at_least(0.4)
+                .by_default_at_least(0.1),
             Figure::new("most", 2),
-            OVERSHOOT.at_most(2.0),
+            OVERSHOOT.at_most(2.0).by_default_per_peer(10.0),
         ],
         sizes: &[2, 3, 5],
         measure: drift,

@@ -7,9 +7,10 @@ use crate::clock::SECOND;
 use crate::scenario::ScriptAction;
 
 fn assert_met(row: &RequirementRow, nodes: usize) {
-    let runner = RowRunner { is_brief: true, ..RowRunner::default() };
-    let cell = row.judge(runner, nodes).unwrap();
-    assert!(cell.failures.is_empty(), "{}", cell.failures.join("\n"));
+    for mode in Mode::ALL {
+        let cell = row.judge(RowRunner { is_brief: true, ..RowRunner::new(mode) }, nodes).unwrap();
+        assert!(cell.failures.is_empty(), "{}", cell.failures.join("\n"));
+    }
 }
 
 /// Runs each of `rows` on three nodes, where two of them can hide usage from a third.
@@ -64,9 +65,12 @@ fn every_requirement_has_a_row_that_can_miss_at_each_of_its_sizes() {
     assert!((1..=18).all(|number| rows().any(|row| row.number == number)));
     for row in rows() {
         for &nodes in row.sizes {
-            let is_bounded =
-                |it: &Figure| !it.allows(f64::MIN, nodes) || !it.allows(f64::MAX, nodes);
-            assert!(row.figures.iter().any(is_bounded), "{}, N = {nodes}", row.name());
+            for mode in Mode::ALL {
+                let is_bounded = |it: &Figure| {
+                    [f64::MIN, f64::MAX].iter().any(|far| !it.allows(*far, nodes, mode))
+                };
+                assert!(row.figures.iter().any(is_bounded), "{}, N = {nodes}", row.name());
+            }
         }
     }
 }
@@ -77,7 +81,8 @@ fn failures(measure: fn(&mut RowRunner, usize) -> Measured) -> Vec<String> {
     let row =
         RequirementRow { number: 1, scenario: "load", figures: FIGURES, sizes: &SIZES, measure };
     let mut lines = Vec::new();
-    let count = row.print(&[2, 3], &mut |line| lines.push(line.to_owned())).unwrap();
+    let count =
+        row.print(&[2, 3], &[Mode::Default], &mut |line| lines.push(line.to_owned())).unwrap();
     lines.retain(|line| !line.starts_with('|'));
     assert_eq!(count, lines.len());
     lines
@@ -86,7 +91,7 @@ fn failures(measure: fn(&mut RowRunner, usize) -> Measured) -> Vec<String> {
 #[test]
 fn a_miss_names_its_row_size_bound_and_value() {
     let lines = failures(|_, nodes| Ok(vec![nodes as f64]));
-    assert_eq!(lines, ["MISSED: 1. load: N = 3: overshoot <= 2, but it is 3"]);
+    assert_eq!(lines, ["MISSED: 1. load: default: N = 3: overshoot <= 2, but it is 3"]);
 }
 
 #[test]
@@ -99,7 +104,10 @@ fn a_broken_run_fails_although_its_figures_are_within_their_bounds() {
         Ok(vec![runner.simulate(&scenario)?.overshoot_percent])
     });
     assert!(!lines.is_empty());
-    assert!(lines.iter().all(|line| line.starts_with("BROKEN: 1. load: N = ")), "{lines:?}");
+    assert!(
+        lines.iter().all(|line| line.starts_with("BROKEN: 1. load: default: N = ")),
+        "{lines:?}"
+    );
 }
 
 #[test]
@@ -112,6 +120,9 @@ fn the_worst_of_several_runs_keeps_a_nan() {
 #[test]
 fn a_selection_that_runs_nothing_is_an_error() {
     for (word, nodes) in [("19", 3), ("flaps", 3), ("11", 7), ("16", 10)] {
-        assert!(print(&[word.to_owned()], &[nodes], |_| ()).is_err(), "{word}, N = {nodes}");
+        assert!(
+            print(&[word.to_owned()], &[nodes], &Mode::ALL, |_| ()).is_err(),
+            "{word}, N = {nodes}"
+        );
     }
 }

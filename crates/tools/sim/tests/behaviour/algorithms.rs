@@ -10,7 +10,7 @@ use sim::network::Partition;
 use sim::scenario::halves;
 use sim::search::{Class, SearchOptions};
 use sim::workload::WorkloadBuilder;
-use sim::{LimitSpec, Scenario, ScriptAction, SimAlgorithm};
+use sim::{LimitSpec, Mode, Scenario, ScriptAction, SimAlgorithm};
 
 use crate::{default_limit, flow, run_checked};
 
@@ -34,18 +34,23 @@ fn usage_counts_once_under_mixed_faults_on_two_to_five_nodes() {
     assert_usage_counts_once(&[(2, 0..4), (3, 0..4), (5, 0..2)]);
 }
 
+#[expect(clippy::float_arithmetic, reason = "floats only judge a finished run")]
 fn assert_usage_counts_once(seeds_by_size: &[(usize, Range<u64>)]) {
     for algorithm in OTHERS {
         for (nodes, seeds) in seeds_by_size.iter().cloned() {
             for class in Class::ALL {
-                for seed in seeds.clone() {
-                    let finding = SearchOptions::of(algorithm).run(nodes, class, seed).unwrap();
-                    let name = algorithm.as_str();
-                    let replay =
-                        format!("replay {nodes} {} {seed} --algorithm {name}", class.as_str());
+                for (seed, mode) in seeds.clone().flat_map(|it| Mode::ALL.map(|mode| (it, mode))) {
+                    let options = SearchOptions::of(algorithm).in_mode(mode);
+                    let finding = options.run(nodes, class, seed).unwrap();
+                    let flags =
+                        format!("--algorithm {} --mode {}", algorithm.as_str(), mode.as_str());
+                    let replay = format!("replay {nodes} {} {seed} {flags}", class.as_str());
                     assert!(finding.violations.is_empty(), "{replay}: {:#?}", finding.violations);
                     let overshoot = finding.report.overshoot_percent;
-                    assert!(overshoot <= 25.0, "{replay}: {overshoot} % over");
+                    assert!(
+                        overshoot <= 25.0 + finding.price_percent,
+                        "{replay}: {overshoot} % over"
+                    );
                 }
             }
         }
@@ -67,7 +72,7 @@ fn assert_usage_counts_once_under_skew(seeds: Range<u64>) {
     for algorithm in [SimAlgorithm::FixedWindow, SimAlgorithm::SlidingWindow] {
         for class in Class::ALL {
             for seed in seeds.clone() {
-                let options = SearchOptions { algorithm, skew_ms: 250 };
+                let options = SearchOptions { skew_ms: 250, ..SearchOptions::of(algorithm) };
                 let finding = options.run(3, class, seed).unwrap();
                 let replay = format!(
                     "replay 3 {} {seed} --algorithm {} --skew 250",

@@ -52,6 +52,30 @@ fn a_check_during_the_first_handover_causes_no_fork() {
     assert_usage_counts_once(4_100_272..4_100_273);
 }
 
+/// A cut of the unreplicated usage would free a quota or lose usage. So would a sum that no side remembers.
+#[test]
+fn a_smaller_plan_in_a_partition_frees_no_quota_and_loses_no_usage() {
+    assert_each(&[100_523, 100_153, 300_086]);
+}
+
+/// The journal lacked the rows of a key that had only begun to remember usage in a comparison.
+#[test]
+fn a_start_from_an_old_folder_counts_the_rows_of_a_brief_quota_once() {
+    assert_each(&[100_238]);
+}
+
+/// A second partition gave a group back units of a level that its overdrafts had left to nobody else.
+#[test]
+fn a_second_partition_frees_no_spent_units() {
+    assert_each(&[200_111]);
+}
+
+/// A merge took rows for late that the wrong clock had dated long ago, or whose history it had ended.
+#[test]
+fn usage_counts_once_beside_a_wrong_clock() {
+    assert_each(&[200_003, 200_036, 200_140]);
+}
+
 /// In each, an old folder or a peer's copy brought back usage that a grant or reset had returned.
 #[test]
 fn a_return_holds_while_quotas_change() {

@@ -75,7 +75,7 @@ fn throttled(mut scenario: Scenario) -> Scenario {
 }
 
 #[test]
-fn honest_checks_neither_wait_nor_cause_batches() {
+fn honest_checks_do_not_wait_and_cause_only_advisory_flushes() {
     assert_honest_checks_are_local(&[3, 16]);
 }
 
@@ -92,7 +92,9 @@ fn assert_honest_checks_are_local(sizes: &[usize]) {
             let (record, _) = run_checked(&scenario);
             assert!(record.outcomes.iter().all(|it| it.allowed && !it.deferred), "N = {nodes}");
             let most = record.batches.values().max().unwrap();
-            assert!(*most <= 6, "N = {nodes}: {most} batches in a second");
+            // A node gets three pages of four calls and two of six a second, and keeps to its budget.
+            let advisory = 10.min(100 / (nodes as u64 - 1) + 1);
+            assert!(*most <= 6 + advisory, "N = {nodes}: {most} batches in a second");
         }
     }
 }

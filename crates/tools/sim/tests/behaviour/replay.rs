@@ -1,7 +1,7 @@
 //! A seed determines every detail of a run.
 
-use sim::search::{Class, run, scenario};
-use sim::simulate;
+use sim::search::{Class, SearchOptions, scenario};
+use sim::{SimAlgorithm, simulate};
 
 use crate::quick_or_all;
 
@@ -9,8 +9,8 @@ use crate::quick_or_all;
 fn a_run_replays_from_its_seed() {
     for class in Class::ALL {
         for &(nodes, seed) in quick_or_all(&[(3, 1)][..], &[(3, 1), (5, 2)]) {
-            let first = run(nodes, class, seed).unwrap();
-            let again = run(nodes, class, seed).unwrap();
+            let options = SearchOptions::of(SimAlgorithm::TokenBucket);
+            let [first, again] = [options; 2].map(|it| it.run(nodes, class, seed).unwrap());
             assert_eq!(first.fingerprint, again.fingerprint, "N = {nodes}, {class:?}, seed {seed}");
         }
     }

@@ -1,18 +1,23 @@
 //! A fixed set of seeds of the random search. To run more:
 //! `cargo run --release -p rlnode-sim -- search 1000`.
 
-use sim::search::{Class, SearchOptions, run};
+use sim::search::{Class, SearchOptions};
+use sim::{Mode, SimAlgorithm};
 
-/// Runs `seeds` of every class on `nodes` nodes. Every invariant must hold, the cluster must
-/// settle, and the overshoot must stay within the bound of the class.
+/// Runs `seeds` of every class on `nodes` nodes, in both modes. Every invariant must hold, the cluster must
+/// settle, and the overshoot must stay within the bound of the class and the price of the overdraft.
+#[expect(clippy::float_arithmetic, reason = "floats only judge a finished run")]
 fn search(nodes: usize, seeds: std::ops::Range<u64>) {
     for class in Class::ALL {
-        for seed in seeds.clone() {
-            let finding = run(nodes, class, seed).unwrap();
-            let replay = format!("replay {nodes} {} {seed}", class.as_str());
+        for (seed, mode) in seeds.clone().flat_map(|seed| Mode::ALL.map(|mode| (seed, mode))) {
+            let options = SearchOptions::of(SimAlgorithm::TokenBucket).in_mode(mode);
+            let finding = options.run(nodes, class, seed).unwrap();
+            let replay =
+                format!("replay {nodes} {} {seed} --mode {}", class.as_str(), mode.as_str());
             assert!(finding.violations.is_empty(), "{replay}: {:#?}", finding.violations);
             let overshoot = finding.report.overshoot_percent;
-            assert!(overshoot <= overshoot_percent_max(class), "{replay}: {overshoot} % over");
+            let most = overshoot_percent_max(class) + finding.price_percent;
+            assert!(overshoot <= most, "{replay}: {overshoot} % over");
         }
     }
 }
@@ -40,18 +45,13 @@ fn clients_get_every_unit_and_accurate_waits_in_more_seeds() {
 }
 
 fn assert_clients_are_served(seeds_by_size: &[(usize, u64)]) {
-    for algorithm in sim::SimAlgorithm::ALL {
+    for algorithm in SimAlgorithm::ALL {
         for &(nodes, seeds) in seeds_by_size {
-            for seed in 0..seeds {
-                let faults = SearchOptions::of(algorithm)
-                    .run(nodes, Class::Clients, seed)
-                    .unwrap()
-                    .violations;
-                let name = algorithm.as_str();
-                assert!(
-                    faults.is_empty(),
-                    "replay {nodes} clients {seed} --algorithm {name}: {faults:#?}"
-                );
+            for (seed, mode) in (0..seeds).flat_map(|seed| Mode::ALL.map(|mode| (seed, mode))) {
+                let options = SearchOptions::of(algorithm).in_mode(mode);
+                let faults = options.run(nodes, Class::Clients, seed).unwrap().violations;
+                let flags = format!("--algorithm {} --mode {}", algorithm.as_str(), mode.as_str());
+                assert!(faults.is_empty(), "replay {nodes} clients {seed} {flags}: {faults:#?}");
             }
         }
     }

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use config::HostContext;
 use limiter::internals::Leeway;
+use limiter::internals::bound::hidden_max;
 use rng::Rng;
 use sim::attack::{Attack, AttackFault, Move};
 use sim::{SimAlgorithm, Simulation};
@@ -22,8 +23,8 @@ const DEFAULT_WAIT_MS: u64 = 8;
 struct Outcome {
     got: u64,
     at_most: u64,
-    /// The figure of release 0.7.0, which did not allow for a skipped member.
-    former: u64,
+    /// The worst that the attacks without pauses have found.
+    without_pauses: u64,
 }
 
 /// A member that neither reads nor writes its links for a while.
@@ -53,9 +54,21 @@ impl Pause {
 fn no_flood_with_short_pauses_beats_the_line_at_most() {
     let outcomes = run_all(0..120);
     assert!(
-        outcomes.iter().any(|it| it.got > it.former),
+        outcomes.iter().any(|it| it.got > it.without_pauses),
         "the floods are too weak to test the line"
     );
+}
+
+/// A smaller figure would be wrong, so the line is the smallest that holds.
+#[test]
+fn floods_reach_the_line_at_most_of_a_login() {
+    let config = parse("", 5, "rate = '5/15m'");
+    let leeway = config.plan.rules()[0].leeway();
+    let got = |seed| {
+        let attack = draw_attack(&mut Rng::new(seed), seed, 5, (5, 900), leeway);
+        5 + Simulation::run(attack.scenario()).unwrap().overshoot[0].units()
+    };
+    assert_eq!(((0..200).map(got).max(), line_at_most(&config)), (Some(9), 9));
 }
 
 #[test]
@@ -65,7 +78,7 @@ fn nor_does_one_of_many_more_floods() {
 }
 
 #[test]
-fn a_window_gives_at_most_its_limit_per_node() {
+fn a_window_gives_at_most_what_the_nodes_can_hide() {
     use SimAlgorithm::{FixedWindow, SlidingLog, SlidingWindow};
     let mut has_excess = false;
     for seed in 0..60 {
@@ -77,7 +90,10 @@ fn a_window_gives_at_most_its_limit_per_node() {
         let attack = draw_attack(&mut rng, seed, nodes, (units, 3_600), leeway);
         let record = Simulation::run(attack.scenario().by(algorithm)).unwrap();
         let got = units + record.overshoot[0].units();
-        assert!(got <= units * nodes as u64, "seed {seed}: {got} for {limit}: {attack}");
+        assert!(
+            got <= units + hidden_max(nodes, units, leeway),
+            "seed {seed}: {got} for {limit}: {attack}"
+        );
         has_excess |= got > units;
     }
     assert!(has_excess, "the floods are too weak to test the bound");
@@ -90,7 +106,7 @@ fn run_all(seeds: Range<u64>) -> Vec<Outcome> {
 fn run(seed: u64) -> Outcome {
     let mut rng = Rng::new(seed);
     let nodes = rng.one_of(&[2, 3, 3, 4, 5, 5, 7, 9, 16]);
-    let burst = rng.one_of(&[1, 5, 20, 100, 100, 1_000, 1_000, 10_000]);
+    let burst = rng.one_of(&[1, 2, 5, 5, 10, 20, 100, 100, 1_000, 1_000, 10_000]);
     let window_s = rng.one_of(&[1, 10, 60, 900, 3_600]);
     let algorithm = rng.one_of(&[SimAlgorithm::TokenBucket, SimAlgorithm::LeakyBucket]);
     let top = rng.one_of(&["", "", "fit_limits = false"]);
@@ -109,7 +125,7 @@ fn run(seed: u64) -> Outcome {
     let outcome = Outcome {
         got: burst + record.overshoot[0].units(),
         at_most: line_at_most(&config),
-        former: (burst + found + leeway.price(nodes, burst)).min(burst * nodes as u64),
+        without_pauses: (burst + found + leeway.price(nodes, burst)).min(burst * nodes as u64),
     };
     assert!(outcome.got <= outcome.at_most, "seed {seed}: {outcome:?} for {limit}: {attack}");
     // The manual guarantees at most one burst per node.

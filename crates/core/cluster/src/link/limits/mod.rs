@@ -175,6 +175,19 @@ impl LimitTables {
             .collect()
     }
 
+    /// Marks the totals of the limits that a reachable peer does not count as partial.
+    pub(crate) fn note_lacking_peers(&self, cx: &NodeContext, members: &Membership) {
+        for peer in members.reachable().iter() {
+            let RuleMap { unshared, unknown_there, .. } = self.rule_map(peer);
+            if unshared.is_empty() && unknown_there.is_empty() {
+                continue;
+            }
+            cx.limiter.replica().note_lacking_member(cx.now_ns, |rule_number, name| {
+                unshared.contains(&rule_number) || unknown_there.iter().any(|it| it == name)
+            });
+        }
+    }
+
     fn report_differences(&self, cx: &mut NodeContext, members: &Membership, peer: u8) {
         self.update_limiter(cx);
         let limits = self.rule_map(peer).differing_limits.clone();

@@ -10,6 +10,7 @@ use bench::load_test::{OvershootBound, PlanOptions, Thresholds};
 use bench::local::{InjectedFaults, LinkProfile, NodeOutage, parse_outage, parse_percent};
 use bench::units::{parse_duration, parse_nonzero_duration};
 use clap::{Args, value_parser};
+use config::Config;
 use config::wait::MAX_WAIT_MAX;
 
 use crate::command::credentials::CredentialArgs;
@@ -17,6 +18,10 @@ use crate::command::trace_args::TraceArgs;
 
 const DURATION: Duration = Duration::from_secs(6);
 const TRACE_DURATION: Duration = Duration::from_mins(1);
+/// The local nodes for a file that lists none.
+const MEMBERS: usize = 3;
+/// More local nodes would keep a small machine from sending the checks on time.
+const LISTED_MEMBERS_MAX: usize = 10;
 /// A later start is a mistake, such as a time in milliseconds.
 const START_AHEAD_S_MAX: u64 = 3600;
 
@@ -84,6 +89,9 @@ pub(super) struct ReportArgs {
     /// Highest p99 of the latency [default: no bound]
     #[arg(long, value_name = "TIME", value_parser = parse_nonzero_duration)]
     max_latency: Option<Duration>,
+    /// Also print the figures that are within their thresholds, and what the test has left out
+    #[arg(long, conflicts_with = "json")]
+    pub(super) verbose: bool,
     /// Print JSON
     #[arg(long)]
     pub(super) json: bool,
@@ -96,9 +104,10 @@ pub(super) struct ReportArgs {
 #[command(next_help_heading = "A local cluster")]
 #[group(conflicts_with = "nodes")]
 pub(super) struct LocalArgs {
-    /// Nodes to start; they are called a, b, c and so on
-    #[arg(long, default_value_t = 3, value_name = "COUNT", value_parser = value_parser!(u8).range(1..=26))]
-    pub(super) members: u8,
+    /// Nodes to start; they are called a, b, c and so on [default: as many as the file lists, up to
+    /// 10, or else 3]
+    #[arg(long, value_name = "COUNT", value_parser = value_parser!(u8).range(1..=26))]
+    members: Option<u8>,
     /// Round trip between the nodes, such as 40ms
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     round_trip: Option<Duration>,
@@ -172,6 +181,13 @@ impl ReportArgs {
 }
 
 impl LocalArgs {
+    /// The nodes to start for `config`.
+    pub(super) fn members(&self, config: &Config) -> usize {
+        let listed = config.cluster.as_ref().and_then(|it| it.expected_members());
+        let default = listed.filter(|it| *it > 1).map_or(MEMBERS, |it| it.min(LISTED_MEMBERS_MAX));
+        self.members.map_or(default, usize::from)
+    }
+
     pub(super) fn faults(&self) -> InjectedFaults {
         InjectedFaults {
             link: LinkProfile {

@@ -99,7 +99,11 @@ impl BenchArgs {
             return Ok(Exit::Success);
         }
         let verdict = Verdict::of(&recording, &self.report.thresholds())?;
-        output.print_line(&if self.report.json { verdict.to_json() } else { verdict.to_string() });
+        output.print_line(&match (self.report.json, self.report.verbose) {
+            (true, _) => verdict.to_json(),
+            (false, true) => verdict.to_string(),
+            (false, false) => verdict.to_brief_text(),
+        });
         if let Some(file) = &self.report.html {
             write(file, verdict.to_html().as_bytes(), 0o666)?;
         }
@@ -111,10 +115,11 @@ impl BenchArgs {
     }
 
     fn test_local(&self, output: &mut Console<'_>) -> Result<Recording, BenchFailure> {
-        let (members, faults) = (self.local.members.into(), self.local.faults());
-        faults.verify(members, self.plan_options().length_ns)?;
         let file = config_file::find(self.config.clone()).ok();
         let config = load(file.as_deref(), NODE)?;
+        let members = self.local.members(&config);
+        let faults = self.local.faults();
+        faults.verify(members, self.plan_options().length_ns)?;
         let limits = match self.traces.is_empty() {
             true => Limits::with_made_up_customers(&config.plan, &self.plan_options().named)?,
             false => Limits::of(&config.plan)?,

@@ -10,12 +10,13 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand};
 use compact::CompactSort;
 use config::{NODE_NAME_BYTES_MAX, is_node_name};
+use serving::disk::storage::{StoragePlace, standalone_usage};
 use serving::host::certificate::{
     self, ANY_NODE, Authority, CertificateFiles, DEFAULT_NODE_DAYS, SECRET_BYTES,
 };
 use serving::host::clock;
 
-use super::Console;
+use super::{Console, config_file, load_config};
 use crate::exit::Exit;
 
 /// File stem of the certificate authority.
@@ -51,6 +52,13 @@ enum CertCommand {
 /// issuing certificates
 #[derive(Debug, Args)]
 struct Init {
+    /// File of the standalone node on this host. If that has stored usage, the cluster takes over its
+    /// secret [default: ./cluster.toml, else /etc/rlnode/cluster.toml]
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// Name of that node [default: the host name]
+    #[arg(long, value_name = "NAME")]
+    node: Option<String>,
     #[command(flatten)]
     place: CertDestination,
 }
@@ -121,6 +129,7 @@ impl CertArgs {
 
 impl Init {
     fn run(self) -> Result<Vec<String>, String> {
+        let standalone = standalone_secret(self.config, self.node)?;
         let CertDestination { dir, force } = self.place;
         let mut builder = DirBuilder::new();
         builder.recursive(true).mode(FOLDER_MODE);
@@ -130,16 +139,40 @@ impl Init {
         let mut secret = [0; SECRET_BYTES];
         rustix::rand::getrandom(&mut secret, rustix::rand::GetRandomFlags::empty())
             .map_err(|error| format!("cannot get random bytes from the system: {error}"))?;
+        let secret = standalone.as_ref().map_or(secret, |(_, stored)| *stored);
         let files = certificate::new_authority(clock::unix_s(), secret);
         paths.write(&files.map_err(|error| error.to_string())?, force)?;
-        Ok(vec![
+        let mut lines = vec![
             format!("{}: the authority; every node needs it", paths.certificate.display()),
             format!(
                 "{}: its key and the cluster's secret; no node needs it, keep it safe",
                 paths.key.display()
             ),
-        ])
+        ];
+        lines.extend(standalone.map(|(folder, _)| {
+            format!("the cluster has the secret of `{}`, and so keeps its usage", folder.display())
+        }));
+        Ok(lines)
     }
+}
+
+/// The folder and the secret of the standalone node that runs the file `explicit` or the default one, if it has
+/// stored usage.
+fn standalone_secret(
+    explicit: Option<PathBuf>,
+    node: Option<String>,
+) -> Result<Option<(PathBuf, [u8; SECRET_BYTES])>, String> {
+    let is_explicit = explicit.is_some();
+    let found = config_file::find(explicit).and_then(|file| Ok((load_config(&file, node)?, file)));
+    let (config, file) = match found {
+        Ok(found) => found,
+        // Certificates are often made before the file, or on a host without a node.
+        Err(_) if !is_explicit => return Ok(None),
+        Err(error) => return Err(error),
+    };
+    let Some(place) = StoragePlace::of_command(&config, &file) else { return Ok(None) };
+    let stored = standalone_usage(&place.path);
+    Ok(stored.secret.filter(|_| stored.depends_on_secret).map(|secret| (place.path, secret)))
 }
 
 impl Issue {

@@ -5,8 +5,8 @@ use limiter::internals::ResponsePart;
 use serving::node::Submission;
 use serving::node::forwarded::ResponseEnd;
 use serving::node::labels::ListenerKind;
-use serving::node::response_status::ResponseStatus;
 use wire::forwarded::RawRequest;
+use wire::forwarded::ResponseStatus;
 
 use super::*;
 use crate::report::fleet::FleetNotice;

@@ -66,7 +66,7 @@ impl Unforwarded {
         found.add(FindingKind::NotForwarded, &seen.settings.needs.forwarding, |limits| {
             format!(
                 "`[request]` and `status` do nothing for {limits}, because no check is a forwarded \
-                 request; use a gateway's current recipe, or let the middleware or client send \
+                 request; use a gateway's current recipe or current middleware, or let the client send \
                  those values and remove the settings"
             )
         });

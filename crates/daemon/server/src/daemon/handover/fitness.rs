@@ -8,7 +8,7 @@ use member::Settings;
 use member::internals::TlsTrust;
 use member::tls::Credentials;
 use serde::{Deserialize, Serialize};
-use serving::disk::storage::StorageStart;
+use serving::disk::storage::{StorageStart, check_secret};
 use serving::host::credentials;
 use serving::node::Node;
 
@@ -44,6 +44,9 @@ pub(crate) fn check_fitness(
     }
     if exact.has_voter(node.name()) && !previous.has_voter_fault {
         serving::disk::exact::check_access(&exact.dir)?;
+    }
+    if let (Some(settings), Some(storage), Some(_)) = (member, storage, previous.secret) {
+        check_secret(storage.path(), &settings.tls)?;
     }
     match member {
         Some(settings) => check_member(previous, node, settings),

@@ -1,6 +1,7 @@
 //! Reads lists and tables of customers once they have stopped changing, and notices when they change.
 //!
-//! The first half of an export is valid CSV. Only a pause in the writing tells it from the whole.
+//! The first half of an export is valid CSV. It counts as whole after a pause in the writing, and
+//! only once a local writer has closed it.
 //! The files may be large, so this module compares their metadata and not their content.
 //!
 //! The pause is that of the opened file, and not of its path. Finished files may therefore replace
@@ -8,18 +9,23 @@
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use config::{Config, ConfigErrors, HostContext};
 use limiter::Plan;
+use parking_lot::Mutex;
 use serving::host::clock;
 
 use super::watch::{FileStamp, stamp};
+use super::writers::OpenWriters;
 
 /// A table counts as complete once it has not changed for this long.
 const QUIET_NS: u64 = 2_000_000_000;
 /// How long a start or a reload waits for that.
 const WAIT_NS_MAX: u64 = 5_000_000_000;
+/// After a pause this long in a file that is still open, a reload is tried, which fails and reports it.
+const OPEN_NS_MAX: u64 = 60_000_000_000;
 /// The pause between two looks during that wait.
 const WAIT_STEP: Duration = Duration::from_millis(100);
 /// A reload warns if more than this part of a table's keys have vanished.
@@ -30,6 +36,7 @@ const VANISHED_PERCENT: usize = 10;
 pub struct TableWatcher {
     tables: Vec<WatchedTable>,
     lists: Vec<WatchedTable>,
+    writers: Arc<Mutex<OpenWriters>>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -43,6 +50,8 @@ struct WatchedTable {
     is_read: bool,
     /// Whether another file has replaced one that was not read.
     is_overtaken: bool,
+    /// `None` until the file has been read once, so that no writer prevents a start.
+    writers: Option<Arc<Mutex<OpenWriters>>>,
 }
 
 impl TableWatcher {
@@ -58,7 +67,10 @@ impl TableWatcher {
         host: &HostContext,
     ) -> Result<Config, ConfigErrors> {
         let config = self.parse(bytes, file, host)?;
-        read_complete(&mut self.tables, |files| config::read_customers_from(config, files))
+        let read =
+            read_complete(&mut self.tables, |files| config::read_customers_from(config, files));
+        self.watch_writers();
+        read
     }
 
     /// Like [`Self::load`], but skips the bad rows of tables. A node that starts has no other tables.
@@ -72,7 +84,16 @@ impl TableWatcher {
         host: &HostContext,
     ) -> Result<Config, ConfigErrors> {
         let config = self.parse(bytes, file, host)?;
-        read_complete(&mut self.tables, |files| config.with_valid_rows(files))
+        let read = read_complete(&mut self.tables, |files| config.with_valid_rows(files));
+        self.watch_writers();
+        read
+    }
+
+    fn watch_writers(&mut self) {
+        for file in self.tables.iter_mut().chain(&mut self.lists) {
+            self.writers.lock().watch(&file.path);
+            file.writers = Some(Arc::clone(&self.writers));
+        }
     }
 
     /// Parses the file with its lists, and notes its tables.
@@ -101,8 +122,7 @@ impl TableWatcher {
     /// Returns whether a table has changed since it was read, and a reload need not wait for a writer.
     pub(super) fn poll(&mut self, now_ns: u64) -> bool {
         self.files().for_each(|it| it.look(now_ns));
-        self.files().any(|it| !it.is_read)
-            && self.files().all(|it| it.is_read || it.is_overtaken || it.is_quiet(now_ns))
+        self.files().any(|it| !it.is_read) && self.files().all(|it| it.is_due(now_ns))
     }
 
     /// Notes a reload that has dealt with the tables as they are. Repeating it would not help.
@@ -156,7 +176,7 @@ fn find_changing<'t>(
         }
         // A file server's clock may be ahead, so what the polls saw counts too.
         let has_paused = is_old(table.stamp) || table.is_quiet(now_ns);
-        if !has_paused || !table.describes(file) {
+        if !has_paused || !table.describes(file) || table.is_open() {
             changing = changing.or(Some(table));
         }
     }
@@ -188,12 +208,27 @@ impl WatchedTable {
         both.is_some_and(|(seen, now)| seen.is_same_content(FileStamp::of(&now)))
     }
 
+    fn is_open(&self) -> bool {
+        self.writers.as_ref().is_some_and(|it| it.lock().is_open(&self.path))
+    }
+
+    /// Whether a reload need not wait for this file any longer.
+    fn is_due(&self, now_ns: u64) -> bool {
+        if self.is_open() {
+            return now_ns.saturating_sub(self.since_ns) >= OPEN_NS_MAX;
+        }
+        self.is_read || self.is_overtaken || self.is_quiet(now_ns)
+    }
+
     fn is_quiet(&self, now_ns: u64) -> bool {
         now_ns.saturating_sub(self.since_ns) >= QUIET_NS
     }
 
     fn refuse_changing(&mut self) -> ConfigErrors {
         self.is_read = false;
+        if self.is_open() {
+            self.since_ns = clock::node_ns();
+        }
         let why = "the file is still being written; wait for its end, or write under another name \
                    and rename the finished file";
         ConfigErrors::about_file(&self.path, why)
@@ -225,7 +260,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("customers.csv");
         let mut watcher =
-            TableWatcher { tables: vec![WatchedTable::new(&file)], lists: Vec::new() };
+            TableWatcher { tables: vec![WatchedTable::new(&file)], ..TableWatcher::default() };
         let mut text = String::from("key,plan\n");
         for step in 0..10 {
             text.push_str(&format!("k{step},pro\n"));
@@ -240,5 +275,23 @@ mod tests {
         std::fs::remove_file(&file).unwrap();
         assert!(!watcher.poll(21 * QUIET_NS));
         assert!(watcher.poll(22 * QUIET_NS));
+    }
+
+    #[test]
+    fn waits_a_minute_for_a_writer_that_has_stalled() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("customers.csv");
+        std::fs::write(&file, "key,plan\n").unwrap();
+        let mut watcher =
+            TableWatcher { tables: vec![WatchedTable::new(&file)], ..TableWatcher::default() };
+        watcher.watch_writers();
+        let mut export = File::create(&file).unwrap();
+        std::io::Write::write_all(&mut export, b"key").unwrap();
+        assert_eq!(
+            [0, OPEN_NS_MAX - 1, OPEN_NS_MAX].map(|ns| watcher.poll(ns)),
+            [false, false, true]
+        );
+        drop(export);
+        assert!(watcher.poll(QUIET_NS));
     }
 }

@@ -3,6 +3,7 @@
 pub mod customers;
 mod renewal;
 pub mod watch;
+mod writers;
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -107,8 +107,14 @@ impl<'n> DenialFile<'n> {
             }
             found => found?,
         };
-        let members =
-            persist::denials::load(&fs::read(path)?, self.limiter, clocks, self.is_successor);
+        let file = fs::read(path)?;
+        // The folder is a copy, and its denials are still listed by the member that has made them.
+        if let Some(writer) = persist::denials::writer_of(&file)
+            && self.roster.lock().own.as_ref().is_some_and(|own| *own != writer)
+        {
+            return Ok(());
+        }
+        let members = persist::denials::load(&file, self.limiter, clocks, self.is_successor);
         for (name, seen_ns) in members.map_err(io::Error::other)? {
             self.roster.lock().add(&name, seen_ns);
         }

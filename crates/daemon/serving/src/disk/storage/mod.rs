@@ -10,10 +10,12 @@ mod listed_bans;
 mod member_tests;
 mod owed;
 mod place;
+mod secret;
 #[cfg(test)]
 mod tests;
 
 use std::io::{self, ErrorKind};
+use std::path::Path;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
@@ -33,6 +35,7 @@ use self::folder::folder_of;
 use self::listed_bans::BanFile;
 pub use self::listed_bans::stored_bans;
 pub use self::place::StoragePlace;
+pub use self::secret::{check_secret, standalone_usage};
 use crate::host::{clock, environment};
 
 const LOG_TARGET: &str = "rlnode::storage";
@@ -78,6 +81,7 @@ impl StorageStart {
     /// # Errors
     /// Fails only if another process uses a folder that the operator has named.
     pub fn read(place: &StoragePlace) -> io::Result<Self> {
+        place.adopt_renamed();
         let deadline_ns = clock::boot_ns() + LOCK_WAIT_NS;
         let is_locked = |error: &io::Error| error.kind() == ErrorKind::WouldBlock;
         loop {
@@ -111,13 +115,22 @@ impl StorageStart {
         })
     }
 
+    /// The folder.
+    pub fn path(&self) -> &Path {
+        &self.place.path
+    }
+
     /// The identity in the files, if they have any.
     pub fn identity(&self) -> Option<UsageIdentity> {
         self.index.as_ref()?.as_ref().ok()?.identity()
     }
 
     /// Loads the files into `limiter`.
-    pub fn load(self, limiter: &Limiter, identity: UsageIdentity) -> (Storage, Restored) {
+    pub fn load(mut self, limiter: &Limiter, identity: UsageIdentity) -> (Storage, Restored) {
+        let was_standalone =
+            |it: UsageIdentity| it.secret.is_some() && it.fingerprint != identity.fingerprint;
+        self.place.has_other_secret = self.identity().is_some_and(was_standalone)
+            && standalone_usage(&self.place.path).depends_on_secret;
         let mut status = StorageStatus { saved_at_ms: clock::unix_ms(), ..Default::default() };
         let mut restored = Restored::default();
         let is_successor = self.index.is_none();
@@ -138,7 +151,12 @@ impl StorageStart {
                 (status.damaged_files, status.dropped) =
                     (loaded.damaged_files, loaded.counts.dropped);
                 status.bytes = journal.bytes().0;
-                journal
+                if self.place.has_other_secret {
+                    // This writer leaves the files as they are, and reports them at each step.
+                    JournalWriter::new(folder_of(&self.place), identity)
+                } else {
+                    journal
+                }
             }
             Some(Err(error)) => {
                 record_failure(&mut status, &self.place, &error);
@@ -230,6 +248,7 @@ impl StorageWriter {
         roster: &Mutex<Roster>,
     ) {
         let (Self { mut journal, stopped, is_successor }, boot_id) = (self, boot_id());
+        roster.lock().own = member.map(|it| it.status().cluster.node.clone());
         let mut denials = DenialFile::new(&storage.place.path, limiter, roster, is_successor);
         let mut bans = BanFile::default();
         // Only a step that has succeeded shows that the folder belongs to this process.
@@ -293,7 +312,10 @@ impl StorageWriter {
 
 /// Counts a failure, and logs it unless it is the same as the one before.
 fn record_failure(status: &mut StorageStatus, place: &StoragePlace, error: &io::Error) {
+    let with_secret =
+        format!("it is that of a standalone node, so {}; then {LOAD_OR_MOVE}", secret::TAKE_OVER);
     let remedy = match error.kind() {
+        ErrorKind::AlreadyExists if place.has_other_secret => &with_secret,
         ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem if place.is_default => {
             "let the node's user read and write it, set `dir` in [storage], or write `storage = false`"
         }

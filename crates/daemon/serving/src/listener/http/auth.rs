@@ -38,7 +38,7 @@ async fn decide(node: &Node, mut now_ns: u64, query: &str, headers: &mut HeaderM
         (settings.headers, settings.paths)
     };
     check.details = has_body(denied) || dialects.has(Dialect::RateLimit06);
-    let mut limits = dialects.has(Dialect::RateLimit).then(Vec::new);
+    let mut limits = dialects.lists_limits().then(Vec::new);
     // A gateway may time out after a few milliseconds, unless it sends `max_wait_ms`.
     let max_wait = Some(check.max_wait_or(DEFAULT_MAX_WAIT));
     let listener = ListenerKind::Http;

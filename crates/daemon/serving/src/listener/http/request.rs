@@ -49,8 +49,12 @@ async fn decide(
     headers: &mut HeaderMap,
 ) -> Result<Response, InvalidHttpRequest> {
     let query = GatewayQuery::parse(query)?;
-    let added: Vec<Pair<'_>> =
+    let mut added: Vec<Pair<'_>> =
         query.added.iter().map(|(name, value)| (&**name, &**value)).collect();
+    for (name, header) in &query.added_by_header {
+        // The gateway's own line follows any that it has passed on.
+        added.extend(headers.get_all(header).iter().next_back().map(|it| (&**name, it.as_bytes())));
+    }
     let lines: Vec<Pair<'_>> =
         headers.iter().map(|(name, value)| (name.as_ref(), value.as_bytes())).collect();
     let request = to_raw_request(headers, query.ip_header.as_ref(), &lines, &added)?;
@@ -75,6 +79,8 @@ async fn decide(
 struct GatewayQuery<'r> {
     ip_header: Option<HeaderName>,
     max_wait_ms: Option<u64>,
+    /// The added values that the gateway sends in headers, because it cannot escape them for a query.
+    added_by_header: Vec<(Vec<u8>, HeaderName)>,
     /// All other parameters. The node judges them alike for every gateway.
     added: Vec<(Text<'r>, Text<'r>)>,
 }
@@ -86,6 +92,10 @@ impl<'r> GatewayQuery<'r> {
             let is_repeated = match &*name {
                 b"ip_header" => query.ip_header.replace(parse_header_name(&value)?).is_some(),
                 b"max_wait_ms" => query.max_wait_ms.replace(parse_max_wait(&value)?).is_some(),
+                _ if let Some(added) = name.strip_prefix(b"header.") => {
+                    query.added_by_header.push((added.to_vec(), parse_header_name(&value)?));
+                    continue;
+                }
                 _ => {
                     query.added.push((name, value));
                     continue;

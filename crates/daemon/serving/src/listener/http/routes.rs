@@ -232,7 +232,7 @@ async fn refuse_all_but(method: &'static str) -> Response {
     ([(header::ALLOW, method)], refuse_method().await).into_response()
 }
 
-/// Reads the whole body, within [`BODY_BYTES_MAX`] and [`BODY_TIMEOUT`].
+/// Reads the whole body, within [`BODY_BYTES_MAX`] and `BODY_TIMEOUT`.
 pub async fn read_body(
     node: &Node,
     request: Request<impl HttpBody<Data = Bytes>>,

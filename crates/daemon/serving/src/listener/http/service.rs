@@ -177,7 +177,8 @@ impl GatewayRoute {
     fn of<B>(request: &Request<B>) -> Option<Self> {
         match (request.method(), request.uri().path()) {
             (&Method::GET, "/v1/auth") => Some(Self::Auth),
-            (&Method::GET, path) if request::is_route(path) => Some(Self::Request),
+            // nginx's `auth_request` reads no body, and would close its connection after each denial.
+            (&Method::GET | &Method::HEAD, path) if request::is_route(path) => Some(Self::Request),
             _ => None,
         }
     }

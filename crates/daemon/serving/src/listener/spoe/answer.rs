@@ -7,6 +7,7 @@ use std::time::Duration;
 use config::Right;
 use futures_util::future::BoxFuture;
 use limiter::internals::ResponsePart;
+use wire::forwarded::ResponseStatus;
 use wire::spop::{AckWriter, Arguments, NotifyId};
 
 use super::SPOE;
@@ -18,7 +19,6 @@ use crate::listener::strangers::Standing;
 use crate::listener::timed;
 use crate::node::access::{ClientOrigin, TokenDigest};
 use crate::node::labels::ListenerFault;
-use crate::node::response_status::ResponseStatus;
 use crate::node::{Node, Submission};
 
 const LOG_TARGET: &str = "rlnode::endpoint::spoe";

@@ -81,14 +81,15 @@ impl ReplayNode {
             Some(spellings) => spellings.readings.clone(),
             None => vec![call.endpoint.clone()],
         };
+        let key = call.value(KEY_FIELD).map_or(Field::new(KEY_FIELD), to_field);
         Readings {
             endpoints: endpoints.into(),
             is_case_sensitive: self.settings.request.has_case_sensitive_paths,
-            key: call.value(KEY_FIELD).map_or(Field::new(KEY_FIELD), to_field),
             attributes: call.attributes().map(to_field).chain([address]).collect(),
             costs: check.costs,
             details: check.details,
             ambiguity,
+            ..Readings::new(Vec::new(), key)
         }
     }
 

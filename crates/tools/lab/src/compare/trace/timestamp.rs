@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::str::FromStr;
 
-use config::date::{dates, time_of_day};
+use config::date::{dates, time_of_day, with_plain_spaces};
 use jiff::civil::DateTime;
 use jiff::fmt::strtime;
 use jiff::tz::{Offset, TimeZone, TimeZoneDatabase};
@@ -118,7 +118,8 @@ fn epoch(text: &str) -> Option<LoggedTime> {
 
 /// Parses a date, a time of day with seconds, and an optional offset.
 fn date_and_time(text: &str) -> Option<(DateTime, Option<Offset>)> {
-    let (date, time) = dates(text, &DATES).next()?;
+    let text = with_plain_spaces(text);
+    let (date, time) = dates(&text, &DATES).next()?;
     let (time, offset) = time_of_day(time, &TIMES)?;
     Some((date.to_datetime(time), offset))
 }

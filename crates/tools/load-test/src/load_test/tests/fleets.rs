@@ -18,12 +18,12 @@ fn the_price_of_when_late_counts_only_if_peers_are_late_or_callers_do_not_wait()
     let report = judged(&healthy);
     assert!(report.to_string().contains("gain 16 through `overdraft`"), "{report}");
     for text in [report.to_string(), report.to_html()] {
-        assert!(text.contains("is no result of this run; for the worst case"), "{text}");
+        assert!(text.contains("is no result of this run, but the worst case"), "{text}");
     }
     let waiting = |us| threshold(&Recording { max_wait_us: Some(us), ..healthy.clone() });
     assert_eq!(waiting(50_000), found + 16.0);
     let late = waiting(8_000);
-    assert!(late > 200.0 && late <= found + 200.0, "{late}");
+    assert_eq!(late, 200.0);
     let mut throttled = healthy;
     throttled.cluster.is_throttled = true;
     assert_eq!(threshold(&throttled), late + 51.0);
@@ -82,10 +82,7 @@ fn a_report_says_that_only_one_running_node_got_load() {
     let limits = Limits::parse(LOCAL).unwrap();
     let planned = TestPlan::draw(&limits, &nodes(&["a"], 1 << 20), &options(&[])).unwrap();
     let text = judged(&answered(planned.recording, LOCAL, 1)).to_string();
-    assert!(
-        text.starts_with("INCONCLUSIVE") && text.contains("only one member got load"),
-        "{text}"
-    );
+    assert!(text.contains("\nINCONCLUSIVE") && text.contains("only one member got load"), "{text}");
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 mod baseline;
 mod fleets;
+mod queues;
 mod sharing;
 
 use std::time::Duration;
@@ -122,6 +123,7 @@ fn answered(mut recording: Recording, enforced: &str, count: usize) -> Recording
                 .map(|it| (number(it.limit_name), it.reason.as_str().into()))
                 .collect(),
             retry_after_ns: (!verdict.allowed).then(|| verdict.retry_after.to_ns()),
+            delay_ns: verdict.allowed.then(|| verdict.delay.to_ns()),
             is_split: false,
         });
         check.sent_ns = Some(now_ns);
@@ -139,7 +141,7 @@ fn judged(recording: &Recording) -> Verdict {
 fn an_exact_limiter_holds_every_kind_of_limit_under_floods() {
     let verdict = judged(&answered(local_test(EVERY_KIND), EVERY_KIND, 1));
     assert_eq!((verdict.outcome, verdict.limits.len()), (Outcome::Holds, 11), "{verdict}");
-    assert!(verdict.to_string().starts_with("HOLDS: 10 of 11 limits held, but "), "{verdict}");
+    assert!(verdict.to_string().contains("\nHOLDS: 10 of 11 limits held, but "), "{verdict}");
     for limit in &verdict.limits {
         let (figures, above) = (&limit.figures, limit.figures.keys_above);
         assert_eq!((figures.overshoot, figures.honest_denied), (0.0, 0), "{}", limit.name);
@@ -242,7 +244,7 @@ fn a_limiter_that_is_too_strict_denies_honest_checks() {
     let limit = |rate| format!("[[limit]]\nname = 'a'\nrate = '{rate}'");
     let verdict = judged(&answered(local_test(&limit("100/h")), &limit("33/h"), 1));
     assert_eq!(verdict.limits[0].exceeded, [Measure::Denied], "{verdict}");
-    assert!(verdict.to_string().starts_with("FAILS: 1 of 1 limit did not hold"), "{verdict}");
+    assert!(verdict.to_string().contains("\nFAILS: 1 of 1 limit did not hold"), "{verdict}");
 }
 
 #[test]
@@ -292,7 +294,7 @@ fn rules_for_networks_are_tested_but_on_running_nodes_only_by_name() {
         let office = "{ name = 'office', ips = ['10.0.0.0/8', '192.0.2.7'], rate = '20/s' }";
         let text = format!("[[limit]]\nname = 'l'\n{key}\nrate = '10/s'\noverride = [{office}]");
         let verdict = judged(&answered(local_test(&text), &text, 1));
-        assert!(verdict.to_string().starts_with("HOLDS: 2 of 2 limits held\n"), "{verdict}");
+        assert!(verdict.to_string().contains("\nHOLDS: 2 of 2 limits held\n"), "{verdict}");
         let limits = Limits::parse(&text).unwrap();
         let plan = |name| running_test(&limits, &[name]).unwrap().to_string();
         assert_eq!(["l", "l/office"].map(|it| plan(it).contains("REAL CALLERS")), [false, true]);
@@ -664,7 +666,7 @@ fn a_local_test_judges_each_plan_with_made_up_customers() {
         assert!(limits.left_out[0].starts_with("1 quota in the rows of `api`"));
         let planned = local_test(limits.text());
         let verdict = judged(&answered(planned.clone(), limits.text(), 1));
-        assert!(verdict.to_string().starts_with("HOLDS: 4 of 4 limits held\n"), "{verdict}");
+        assert!(verdict.to_string().contains("\nHOLDS: 4 of 4 limits held\n"), "{verdict}");
 
         let without_table = judged(&answered(planned, Limits::of(&real).unwrap().text(), 1));
         let exceeded = without_table.limits.iter().map(|it| (&*it.name, it.exceeded.first()));
@@ -721,7 +723,7 @@ fn a_lockout_holds_only_if_its_blocks_last() {
     for quota in [LOGIN, "rate = '100/s'", "rate = '5/s'", "rate = '10/min'", fixed, tight] {
         let limit = with_lockout(quota, "15m");
         let verdict = judged(&answered(local_test(&limit), &limit, 1));
-        assert!(verdict.to_string().starts_with("HOLDS: 1 of 1 limit held\n"), "{verdict}");
+        assert!(verdict.to_string().contains("\nHOLDS: 1 of 1 limit held\n"), "{verdict}");
         assert_eq!(verdict.limits[0].figures.honest_denied, 0);
         for lax in [limit.replace("lockout", "# lockout"), with_lockout(quota, "1m")] {
             let verdict = judged(&answered(lockout_test(&limit), &lax, 1));

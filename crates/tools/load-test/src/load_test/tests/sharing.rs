@@ -65,7 +65,7 @@ fn replicated(mut recording: Recording, members: Members, lag_ms: u64) -> Record
 }
 
 #[test]
-fn sound_members_hold_and_the_first_line_says_what_a_burst_gains() {
+fn sound_members_hold_and_the_verdict_says_what_a_burst_gains() {
     let verdict = judged(&replicated(planned(LATE), Members::Sound, SYNC_MS));
     let text = verdict.to_string();
     for words in [
@@ -215,7 +215,9 @@ fn a_split_cluster_does_not_show_that_nothing_lasts() {
     }
     let verdict = judged(&recording);
     assert_eq!(verdict.limits[0].figures.lasting_overshoot, None);
-    assert!(!verdict.to_string().contains("at once"), "{verdict}");
+    let text = verdict.to_string();
+    let overshoot = text.lines().find(|it| it.starts_with("  overshoot")).unwrap();
+    assert!(!overshoot.contains("at once"), "{verdict}");
 }
 
 #[test]
@@ -253,4 +255,13 @@ fn short_stalls_excuse_members_that_skip_each_other_but_no_lost_usage() {
         assert!(verdict.limits[0].figures.overshoot > 9.0, "{verdict}");
         assert_eq!(verdict.outcome, outcome, "{members:?}: {verdict}");
     }
+}
+
+#[test]
+fn the_brief_report_begins_with_both_errors_of_each_limit() {
+    let text = judged(&replicated(planned(LATE), Members::Sound, SYNC_MS)).to_brief_text();
+    let lines: Vec<_> = text.lines().collect();
+    let errors = "an exact limiter admits 100 requests where 500 passed; 0 of ";
+    assert!(lines[0].starts_with("`a` (") && lines[0].contains(errors), "{text}");
+    assert!(lines[1].starts_with("HOLDS: ") && lines.len() == 4, "{text}");
 }

@@ -4,6 +4,7 @@ use limiter::internals::ServiceLimit;
 use limiter::{Decision, Request, Reserved, Settled};
 use wire::{RequestFrame, RequestWriter, Status, UnknownCosts};
 
+use super::middleware::MiddlewareAnswer;
 use crate::node::{GatewayAnswer, Submission};
 
 /// The answer to one record of a frame.
@@ -15,12 +16,13 @@ pub(super) enum RecordAnswer<'n> {
     Settled(Settled, UnknownCosts),
     /// The box keeps the answers of other records small.
     Forwarded(Box<GatewayAnswer<'n>>),
+    Middleware(Box<MiddlewareAnswer<'n>>),
     Reported,
     Status(Status),
 }
 
 impl RecordAnswer<'_> {
-    /// Tells a middleware to send no headers about the quota.
+    /// Tells the client to send no headers about the quota.
     pub(super) fn hide_quota(&mut self) {
         if let Self::Decision(decision)
         | Self::DecisionWithLimits(decision, _)

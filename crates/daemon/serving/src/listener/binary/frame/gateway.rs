@@ -2,15 +2,15 @@
 
 use limiter::Settlement;
 use limiter::internals::ResponsePart;
+use wire::forwarded::ResponseStatus;
 use wire::frame::{ForwardedRecord, GatewayCall, GatewayReply};
-use wire::{ReplyWriter, RequestRecord, ServerFrame, decode_reply, frame_length};
+use wire::{DecodedAnswer, ReplyWriter, RequestRecord, ServerFrame, decode_reply, frame_length};
 
 use super::answer::{RecordAnswer, RecordSubmission};
 use super::wait::max_wait;
 use super::{FrameOrigin, FrameResponder};
 use crate::node::forwarded::ResponseEnd;
 use crate::node::labels::{ListenerFault, ListenerKind};
-use crate::node::response_status::ResponseStatus;
 use crate::node::{GatewayAnswer, Node, Submission};
 
 impl<'n> FrameResponder<'n, '_> {
@@ -55,15 +55,23 @@ impl<'n> FrameResponder<'n, '_> {
             Ok(submitted) => submitted,
             Err(undecided) => return Submission::Decided(RecordAnswer::Status(undecided.into())),
         };
-        // As for a check, count the denials that a wait might have avoided.
-        if !may_defer
+        self.count_if_unwaited(&submitted, max_wait_us);
+        submitted.map(|answer| RecordAnswer::Forwarded(Box::new(answer)))
+    }
+
+    /// As for a check, counts a denial that a wait might have avoided.
+    pub(super) fn count_if_unwaited(
+        &self,
+        submitted: &Submission<'n, GatewayAnswer<'n>>,
+        max_wait_us: Option<u32>,
+    ) {
+        if !self.origin.may_defer
             && max_wait_us != Some(0)
-            && let Submission::Decided(answer) = &submitted
+            && let Submission::Decided(answer) = submitted
             && answer.lacks_share()
         {
-            self.node.counters().count_fault(listener, ListenerFault::DeferralLimit);
+            self.node.counters().count_fault(self.origin.listener, ListenerFault::DeferralLimit);
         }
-        submitted.map(|answer| RecordAnswer::Forwarded(Box::new(answer)))
     }
 }
 
@@ -97,7 +105,11 @@ pub(in crate::listener::binary) fn release_unsent(
         && let Some(frame) = replies.split_off(..length)
     {
         let Ok(ServerFrame::Reply(reply)) = decode_reply(frame) else { continue };
-        for slots in reply.answers().flatten().filter_map(|it| it.forwarded()?.slots) {
+        let slots_of = |it: DecodedAnswer<'_>| match it.middleware() {
+            Some(_) => it.reservation(),
+            None => it.forwarded()?.slots,
+        };
+        for slots in reply.answers().flatten().filter_map(slots_of) {
             let now_ns = node.clock().now_ns();
             // If the node is not ready, the slots expire.
             let _ = node.settle_reservation(now_ns, slots.id, &Settlement::Release, listener);

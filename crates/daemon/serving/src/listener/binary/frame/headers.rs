@@ -1,14 +1,11 @@
 //! Answers the checks of a frame that ask for the `RateLimit` headers. They are not batched.
 
-use limiter::{Decision, Request};
-use wire::forwarded::Spellings;
-use wire::path::Paths;
+use limiter::Request;
 
 use super::answer::RecordAnswer;
 use super::wait::max_wait;
 use super::{FrameOrigin, FrameResponder};
 use crate::node::Submission;
-use crate::node::odd_path::{OddPath, ignored_by};
 
 impl FrameResponder<'_, '_> {
     /// Answers the next check, unless the responder has stopped before it.
@@ -17,45 +14,12 @@ impl FrameResponder<'_, '_> {
         if self.reply.is_none() {
             return;
         }
-        // The recipe for HAProxy with Lua sends this value. An application names its own endpoints.
-        if let Some(spellings) = Spellings::of(request.endpoint)
-            && ignored_by(request) == Some(b"all")
-            && self.node.settings().paths == Paths::Normal
-        {
-            return self.answer_odd_path(request, spellings, max_wait_us);
-        }
-        self.submit_with_headers(request, max_wait_us, |_| {});
-    }
-
-    #[cold]
-    fn answer_odd_path(&mut self, sent: &Request<'_>, all: Spellings, max_wait_us: Option<u32>) {
-        let path = OddPath::new(sent, all);
-        let mut request = sent.clone();
-        path.apply(&mut request);
-        let Some(denial) = self.node.refuse_path(&request, &path, self.origin.listener) else {
-            let node = self.node;
-            return self.submit_with_headers(&request, max_wait_us, |decision| {
-                node.note_other_reading(decision, [sent.clone()], &request, &path);
-            });
-        };
-        let answer = RecordAnswer::DecisionWithLimits(denial, Vec::new());
-        self.push_record(Submission::Decided(answer), None);
-    }
-
-    /// Shows the decision to `inspect`, unless the check is deferred.
-    fn submit_with_headers(
-        &mut self,
-        request: &Request<'_>,
-        max_wait_us: Option<u32>,
-        inspect: impl FnOnce(&Decision<'_>),
-    ) {
         let FrameOrigin { listener, may_defer, .. } = self.origin;
         let wait = max_wait(max_wait_us, may_defer);
         let mut limits = Vec::new();
         match self.node.submit_with_limits(self.now_ns, request, listener, wait, Some(&mut limits))
         {
             Ok(Submission::Decided(decision)) => {
-                inspect(&decision);
                 self.count_if_undeferred(request, &decision, max_wait_us);
                 let answer = RecordAnswer::DecisionWithLimits(decision, limits);
                 self.push_record(Submission::Decided(answer), None);

@@ -6,6 +6,7 @@
 mod answer;
 mod gateway;
 mod headers;
+mod middleware;
 mod reservation;
 mod wait;
 
@@ -185,6 +186,7 @@ fn write_answer(
         }
         RecordAnswer::Settled(settled, unknown) => reply.committed(*settled, *unknown),
         RecordAnswer::Forwarded(answer) => gateway::write_forwarded(reply, answer),
+        RecordAnswer::Middleware(answer) => middleware::write_answer(node, reply, answer),
         RecordAnswer::Reported => reply.reported(),
         RecordAnswer::Status(status) => reply.status(*status),
     }
@@ -304,6 +306,12 @@ impl<'n, 'f> FrameResponder<'n, 'f> {
                     requests.clear();
                     None
                 }
+                Err(_) if record.is_middleware_call() => {
+                    self.submit(&requests[..index], &max_waits_us);
+                    self.answer_middleware_call(record, max_wait_us);
+                    requests.clear();
+                    None
+                }
                 Err(status) => Some((status, ListenerFault::BadCheck)),
                 Ok(_) if requests[index].op == Op::Refund && !self.admits_refund() => {
                     Some((Status::Forbidden, ListenerFault::Forbidden))
@@ -415,7 +423,7 @@ impl<'n, 'f> FrameResponder<'n, 'f> {
         let bytes_max =
             if self.origin.is_forgeable { frame.reply_bytes_covered() } else { FRAME_BYTES_MAX };
         let writer = ReplyWriter::bounded(out, frame.id, frame.len(), bytes_max)
-            .with_reserves(frame.reserves());
+            .with_extra_bytes(frame.extra_bytes());
         self.reply = Some(OpenReply { writer, checks_left: frame.len(), unwritten: Vec::new() });
     }
 

@@ -1,13 +1,13 @@
 //! Reads the head of a request or response from Envoy's message. Reading is pure.
 
 use std::borrow::Cow;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use prost::bytes::Bytes;
 use prost::{DecodeError, Message};
-use wire::forwarded::{Pair, RawRequest};
+use wire::forwarded::{Pair, RawRequest, ResponseStatus, TrustedProxies};
 
 use super::messages::{HttpHeaders, Namespace, ProcessingRequest, Value};
-use crate::node::response_status::ResponseStatus;
 
 /// Envoy's attribute with the caller's address.
 const ADDRESS: &[u8] = b"source.address";
@@ -66,7 +66,11 @@ pub struct RequestHead {
 
 impl RequestHead {
     /// Lends the request to `read`. Returns `None` if Envoy has not sent the caller's address.
-    pub fn with_request<T>(&self, read: impl FnOnce(&RawRequest<'_>) -> T) -> Option<T> {
+    pub fn with_request<T>(
+        &self,
+        proxies: &TrustedProxies,
+        read: impl FnOnce(&RawRequest<'_>) -> T,
+    ) -> Option<T> {
         let mut address = None;
         let mut values: Vec<(Cow<'_, [u8]>, _)> = Vec::new();
         for field in self.attributes.iter().flat_map(|it| &it.values.fields) {
@@ -81,16 +85,34 @@ impl RequestHead {
         }
         let added: Vec<Pair<'_>> = values.iter().map(|(name, it)| (&**name, &**it)).collect();
         // No source can name a pseudo-header, so those may stay among the lines.
-        let headers: Vec<_> = lines(&self.headers).collect();
+        let mut headers: Vec<_> = lines(&self.headers).collect();
+        let address = without_port(address?);
+        name_local_caller(&mut headers, address, proxies);
         Some(read(&RawRequest {
             method: value(&self.headers, ":method"),
             target: value(&self.headers, ":path"),
-            address: without_port(address?),
+            address,
             host: value(&self.headers, ":authority"),
             headers: &headers,
             added: &added,
             wants_statuses: false,
         }))
+    }
+}
+
+/// For a peer on loopback, Envoy puts the host's own address into `X-Forwarded-For`. A local job would
+/// then look like a proxy, and lose its exemption.
+fn name_local_caller<'h>(headers: &mut [Pair<'h>], address: &'h [u8], proxies: &TrustedProxies) {
+    let local = match address {
+        b"127.0.0.1" => IpAddr::V4(Ipv4Addr::LOCALHOST),
+        b"::1" | b"[::1]" => IpAddr::V6(Ipv6Addr::LOCALHOST),
+        _ => return,
+    };
+    let is_only_entry = |it: &&mut Pair<'_>| it.0 == b"x-forwarded-for" && !it.1.contains(&b',');
+    // An Envoy that appends nothing may have got the entry from a trusted proxy.
+    if let Some(line) = headers.iter_mut().find(is_only_entry).filter(|_| !proxies.contains(local))
+    {
+        line.1 = address;
     }
 }
 

@@ -84,7 +84,9 @@ pub(super) async fn process(
 
 async fn decide(node: &Node, request: RequestHead) -> Result<GatewayAnswer<'_>, Status> {
     for pause in SLOT_PAUSES {
-        if request.with_request(|it| node.lacks_slot(it)) != Some(true) {
+        if request.with_request(&node.settings().request.trusted_proxies, |it| node.lacks_slot(it))
+            != Some(true)
+        {
             break;
         }
         tokio::time::sleep(pause).await;
@@ -94,7 +96,7 @@ async fn decide(node: &Node, request: RequestHead) -> Result<GatewayAnswer<'_>, 
     if request.is_only_observed {
         node.evidence().note_ignored_answer();
     }
-    let submitted = request.with_request(|it| {
+    let submitted = request.with_request(&node.settings().request.trusted_proxies, |it| {
         node.submit_forwarded_until(ResponseEnd::Reported, now_ns, it, ENVOY, Some(MAX_WAIT))
     });
     let Some(submitted) = submitted.transpose()? else {
