@@ -190,6 +190,32 @@ fn the_client_of_the_manual_works() {
     assert!(MANUAL.contains(printed.trim_end()), "the manual says what it prints");
 }
 
+#[test]
+fn the_c_example_is_limited_and_reports_a_missing_node() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let program = folder.path().join("check");
+    let mut cc = Command::new("cc");
+    // A busy machine could miss the example's own time-out.
+    cc.args(["-std=c99", "-Wall", "-Wextra", "-Werror", "-DTIMEOUT_MS=10000", "-o"]);
+    cc.arg(&program).arg(concat!(env!("CARGO_MANIFEST_DIR"), "/examples/check.c"));
+    let ended = process::finish(cc);
+    assert_eq!(ended.code, Some(0), "{}", ended.stderr);
+
+    let node = Node::start(&Config::of_rate("1/h"));
+    for (socket, code, start) in [
+        (node.stream_path(), 0, "allowed, delay 0 ns\n"),
+        (node.stream_path(), 1, "denied, retry after "),
+        (folder.path().join("missing.sock"), 2, "no decision: "),
+    ] {
+        let mut command = Command::new(&program);
+        command.arg(socket).args(["GET /", "alice"]);
+        let ended = process::finish(command);
+        assert_eq!(ended.code, Some(code), "{ended:?}");
+        let printed = if code == 2 { &ended.stderr } else { &ended.stdout };
+        assert!(printed.starts_with(start), "{ended:?}");
+    }
+}
+
 /// The node still decides the other checks in the frame.
 #[test]
 fn an_invalid_check_gets_its_own_status() {
