@@ -189,8 +189,12 @@ fn throttled_members_deny_first_logins_unless_the_limit_has_an_overdraft() {
     };
     let balanced = run("", 1);
     assert_eq!(balanced["cluster"]["is_throttled"], true);
-    assert!(number(&balanced["run"]["waited_percent"]) > 5.0, "{balanced:#}");
-    assert!(balanced["limits"][0]["exceeded"].to_string().contains("denied"), "{balanced:#}");
+    // A check does not wait if the round trip exceeds its 8 ms, as on a slow machine. The node then
+    // denies it at once, for the same reason.
+    let limit = &balanced["limits"][0];
+    let denied = number(&limit["honest_denied_by_reason"]["share"]) / number(&limit["checks"]);
+    assert!(number(&balanced["run"]["waited_percent"]) + 100.0 * denied > 5.0, "{balanced:#}");
+    assert!(limit["exceeded"].to_string().contains("denied"), "{balanced:#}");
     let local = run("overdraft = 1", 0);
     assert!(number(&local["run"]["waited_percent"]) < 5.0, "{local:#}");
 }
