@@ -48,7 +48,7 @@ pub(super) fn draw(
     shape: TrafficShape,
     cost_max: u64,
     offset_ns: u64,
-    left_out: &mut Vec<String>,
+    left_out: &mut LeftOut,
 ) -> Vec<Attack> {
     let rule = probe.target;
     let attacker = Attacker { rule, shape, cost_max, offset_ns };
@@ -67,30 +67,41 @@ pub(super) fn draw(
     let no_room = "a shared limit has no room; remove that from a copy of the file";
     if kept < attacks.len() {
         let all = attacks.len();
-        left_out.push(format!("{} of {all} attacks on `{name}`: {no_room}", all - kept));
+        left_out.notes.push(format!("{} of {all} attacks on `{name}`: {no_room}", all - kept));
     }
     if kept == 0 {
-        left_out.push(format!("{}: it is one of those attacks", whole_burst_of(name)));
+        left_out.add_whole_burst(name, "it is one of those attacks");
     } else if capacity(rule.quota()).div_ceil(attacker.cost_at_once()) > AT_ONCE_MAX {
-        left_out.push(format!(
-            "{}: the test sends each node only {AT_ONCE_MAX} checks of it, so an attack may gain more",
-            whole_burst_of(name)
-        ));
+        let why = format!(
+            "the test sends each node only {AT_ONCE_MAX} checks of it, so an attack may gain more"
+        );
+        left_out.add_whole_burst(name, &why);
     }
     attacks.truncate(kept);
     attacks
 }
 
-/// The note for a shared `rule`, which gets no attack, if one could gain whole bursts.
-pub(super) fn note_on_shared(rule: TestedRule<'_>, shape: TrafficShape) -> Option<String> {
-    let why = "a shared limit gets no attacks, but `when_late` lets each node admit a burst";
-    (shape.nodes > 1 && rule.leeway().when_late == WhenLate::Allow)
-        .then(|| format!("{}: {why}", whole_burst_of(rule.name())))
+/// Notes that a shared `rule` gets no attack, if one could gain whole bursts.
+pub(super) fn note_shared(rule: TestedRule<'_>, shape: TrafficShape, left_out: &mut LeftOut) {
+    if shape.nodes > 1 && rule.leeway().when_late == WhenLate::Allow {
+        let why = "a shared limit gets no attacks, but `when_late` lets each node admit a burst";
+        left_out.add_whole_burst(rule.name(), why);
+    }
 }
 
-/// How a note begins if that attack is left out. The first line of the report looks for it.
-pub(super) fn whole_burst_of(name: &str) -> String {
-    format!("a whole burst of `{name}` at once")
+/// What a plan does not test.
+pub(super) struct LeftOut {
+    /// What and why, as sentences.
+    pub(super) notes: Vec<String>,
+    /// The rules that get no attack with a whole burst.
+    pub(super) whole_bursts: Vec<String>,
+}
+
+impl LeftOut {
+    fn add_whole_burst(&mut self, rule: &str, why: &str) {
+        self.notes.push(format!("a whole burst of `{rule}` at once: {why}"));
+        self.whole_bursts.push(rule.to_owned());
+    }
 }
 
 struct Attacker<'l> {

@@ -12,6 +12,7 @@ use lab::compare::trace::SortedCalls;
 use lab::number::grouped;
 use rng::Rng;
 
+use super::attacks::LeftOut;
 use super::identity::Identity;
 use super::limits::{Limits, TestedRule};
 use super::nodes::TestedNodes;
@@ -110,7 +111,7 @@ impl<'l> TestPlan<'l> {
             within_bound(drawn.len() as u64)?;
         }
         let unix_ns = options.start_unix_ns.unwrap_or_else(clock::unix_ns);
-        let checks = caps::fit(limits, &probes, drawn, unix_ns, &mut planner.left_out);
+        let checks = caps::fit(limits, &probes, drawn, unix_ns, &mut planner.left_out.notes);
         let mut plan = planner.finish(
             checks,
             probes.iter().map(|it| it.target.number()).collect(),
@@ -161,7 +162,7 @@ impl<'l> TestPlan<'l> {
                 }
             }
             for (name, calls) in skipped {
-                planner.left_out.push(format!(
+                planner.left_out.notes.push(format!(
                     "{} of the trace: real callers share `{name}`; name it with --limit",
                     count(grouped(calls), "call")
                 ));
@@ -182,7 +183,7 @@ struct Planner<'l, 'o> {
     /// Whether the nodes may have real callers.
     is_careful: bool,
     shared: SortedSet<u16>,
-    left_out: Vec<String>,
+    left_out: LeftOut,
 }
 
 impl<'l, 'o> Planner<'l, 'o> {
@@ -220,7 +221,7 @@ impl<'l, 'o> Planner<'l, 'o> {
             identity,
             is_careful,
             shared: SortedSet::new(),
-            left_out,
+            left_out: LeftOut { notes: left_out, whole_bursts: Vec::new() },
         })
     }
 
@@ -263,11 +264,11 @@ impl<'l, 'o> Planner<'l, 'o> {
         for rule in wanted {
             match self.probe(rule) {
                 Ok(probe) => probes.push(probe),
-                Err(why) => self.left_out.push(format!("`{}`: {why}", rule.name())),
+                Err(why) => self.left_out.notes.push(format!("`{}`: {why}", rule.name())),
             }
         }
         if surplus > 0 {
-            self.left_out.push(format!(
+            self.left_out.notes.push(format!(
                 "{surplus} more limits, overrides and plans: a run takes {RULES_MAX}; choose them \
                  with --limit"
             ));
@@ -311,7 +312,8 @@ impl<'l, 'o> Planner<'l, 'o> {
             }
         }
         if !is_matched {
-            let reasons: String = self.left_out.iter().map(|it| format!("\n  {it}")).collect();
+            let reasons: String =
+                self.left_out.notes.iter().map(|it| format!("\n  {it}")).collect();
             let reasons = if reasons.is_empty() {
                 "; see `rlnode explain` for what the limits match"
             } else {
@@ -346,7 +348,8 @@ impl<'l, 'o> Planner<'l, 'o> {
             is_merged: false,
             max_wait_us: self.options.max_wait_us,
             rules,
-            left_out: self.left_out,
+            left_out: self.left_out.notes,
+            untested_bursts: self.left_out.whole_bursts,
             stalls: Vec::new(),
             waits: None,
             judges_lasting: false,

@@ -43,6 +43,9 @@ pub struct Recording {
     pub(super) rules: Vec<u16>,
     /// What was not tested and why, as sentences.
     pub(super) left_out: Vec<String>,
+    /// The rules that got no attack with a whole burst. Release 0.9.0 has only the sentences.
+    #[serde(default)]
+    pub(super) untested_bursts: Vec<String>,
     /// When the machines of the test did not keep up. Release 0.3.0 records none.
     #[serde(default)]
     pub(super) stalls: Vec<Stall>,
@@ -300,6 +303,7 @@ impl Recording {
         join(&mut cluster.members, part.cluster.members);
         join(&mut cluster.versions, part.cluster.versions);
         join(&mut self.left_out, part.left_out);
+        join(&mut self.untested_bursts, part.untested_bursts);
         self.length_ns = self.length_ns.max(part.length_ns);
         self.clock_error_ns = self.clock_error_ns.max(part.clock_error_ns);
         self.is_merged = true;

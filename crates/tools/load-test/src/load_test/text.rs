@@ -5,7 +5,6 @@ use std::fmt;
 use config::display::count;
 use lab::number::grouped;
 
-use super::attacks::whole_burst_of;
 use super::blocks::LockoutFigures;
 use super::figures::{KeysAbove, RuleFigures};
 use super::promise::Promise;
@@ -88,9 +87,7 @@ impl Verdict {
         }
         let unreached = self.name_limits(RuleVerdict::is_unreached);
         caveats.extend(unreached.map(|limits| format!("no key reached {limits}")));
-        let spared = self.name_limits(|limit| {
-            self.left_out.iter().any(|note| note.starts_with(&whole_burst_of(&limit.name)))
-        });
+        let spared = self.name_limits(|limit| self.untested_bursts.contains(&limit.name));
         caveats.extend(spared.map(|limits| format!("a whole burst went untested for {limits}")));
         let lockouts = self.limits.iter().filter_map(|it| it.figures.lockout);
         let untested = lockouts.filter(|it| it.checks == 0).count();

@@ -93,7 +93,7 @@ pub(super) fn draw(
     shape: TrafficShape,
     is_cap: bool,
     mut rng: Rng,
-    left_out: &mut Vec<String>,
+    left_out: &mut attacks::LeftOut,
 ) -> Vec<DrawnCheck> {
     let (target, length_ns) = (probe.target, shape.length_ns);
     let hold_ns = match *target.quota() {
@@ -121,7 +121,7 @@ pub(super) fn draw(
             load.steady(flood_ns, None);
         }
         load.floods(flood_ns, 1);
-        load.left_out.extend(attacks::note_on_shared(target, shape));
+        attacks::note_shared(target, shape, load.left_out);
     } else {
         load.ordinary(ordinary, first_caller);
         // A burst reaches every node, as far as its size allows.
@@ -159,7 +159,7 @@ struct RuleLoad<'p> {
     cost: u64,
     next_caller: u64,
     checks: Vec<DrawnCheck>,
-    left_out: &'p mut Vec<String>,
+    left_out: &'p mut attacks::LeftOut,
 }
 
 impl RuleLoad<'_> {
@@ -204,7 +204,7 @@ impl RuleLoad<'_> {
                  small a burst",
                 self.probe.target.name()
             );
-            return join(self.left_out, [note]);
+            return join(&mut self.left_out.notes, [note]);
         }
         let caller = self.patterned_caller();
         for due_ns in times {

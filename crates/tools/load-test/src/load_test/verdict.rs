@@ -88,6 +88,8 @@ pub struct Verdict {
     #[serde(skip)]
     pub(super) untested: Vec<String>,
     pub(super) left_out: Vec<String>,
+    #[serde(skip)]
+    pub(super) untested_bursts: Vec<String>,
     pub(super) cluster: TestedCluster,
     pub(super) run: RunFigures,
 }
@@ -209,6 +211,7 @@ impl Verdict {
             limits,
             untested,
             left_out,
+            untested_bursts: recording.untested_bursts.clone(),
             cluster: recording.cluster.clone(),
             run,
         })
