@@ -21,8 +21,11 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A member of {{ $labels.job }} is missing, or was forgotten in the last 30 minutes. Run rlnode status --fleet."
+      # A host that is down or isolated has its own alert.
       - alert: RlnodeHostAbsent
-        expr: max by (job) (rlnode_cluster_absent_hosts) > 0
+        expr: >
+          max by (job) (rlnode_cluster_absent_hosts) > 0
+          unless on (job) (up == 0 or rlnode_cluster_isolated == 1)
         for: 2m
         labels: {severity: critical}
         annotations:
@@ -73,8 +76,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The nodes of {{ $labels.job }} run different versions. Finish the upgrade."
+      # Only nodes of one version can compare their opt-outs, such as `overdraft = 0`.
       - alert: RlnodeFilesDiffer
-        expr: count by (job) (count by (job, hash) (rlnode_config_info)) > 1
+        expr: >
+          count by (job) (count by (job, hash) (rlnode_config_info)) > 1
+          or max by (job) (count by (job, version) (count by (job, version, opt_outs) (
+            rlnode_config_info * on (job, instance) group_left (version) rlnode_build_info
+          ))) > 1
         for: 10m
         labels: {severity: critical}
         annotations:
@@ -95,15 +103,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} keeps its previous limits. Run rlnode validate there."
       - alert: RlnodeCertificateExpires
-        expr: rlnode_cluster_certificate_due_time_seconds < time()
+        expr: >
+          rlnode_cluster_certificate_due_time_seconds < time()
+          or (rlnode_listener_certificate_due_time_seconds > 0) < time()
         labels: {severity: warning}
         annotations:
-          summary: "The certificate of {{ $labels.instance }} expires soon. Run rlnode cert renew."
-      - alert: RlnodeListenerCertificateExpires
-        expr: (rlnode_listener_certificate_due_time_seconds > 0) < time()
-        labels: {severity: warning}
-        annotations:
-          summary: "The certificate that {{ $labels.instance }} shows to callers expires soon. Replace the files of [tls]."
+          summary: "A certificate of {{ $labels.instance }} expires soon. rlnode status --fleet says which, and how to renew it."
       - alert: RlnodeStorageBehind
         expr: time() - rlnode_storage_last_success_timestamp_seconds > 120
         labels: {severity: critical}
@@ -138,10 +143,25 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} refuses a client's credential, so its requests may pass unchecked. The log has its address."
       - alert: RlnodeAttributeMissing
-        expr: rate(rlnode_missing_attribute_total[15m]) > 0
+        expr: max by (job) (rlnode_rule_notices{kind=~"missing_attribute|no_slots|not_enforced"}) > 0
+        for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "Checks at {{ $labels.instance }} lack an attribute that a limit needs. Look at the gateway."
+          summary: "A limit of {{ $labels.job }} is not applied, because the checks lack something that it needs. rlnode status --fleet names both."
+      # The node notices a minute without checks, unless it has restarted meanwhile. The second
+      # condition covers that case.
+      - alert: RlnodeNoChecks
+        expr: >
+          max by (job, instance) (rlnode_rule_notices{kind="no_checks"}) > 0
+          or (
+            sum by (job, instance) (rate(rlnode_checks_total{outcome=~"allowed|denied"}[2m])) == 0
+            and sum by (job, instance) (increase(rlnode_checks_total{outcome=~"allowed|denied"}[1h])) > 60
+            and on (job) sum by (job) (rate(rlnode_checks_total{outcome=~"allowed|denied"}[2m])) > 1
+          )
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} gets no checks any more. Unless the host is drained, its gateway cannot reach the node, and requests pass unchecked."
       - alert: RlnodeSlow
         expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(rlnode_prompt_frame_duration_seconds_bucket[5m]))) > 0.001
         for: 10m
@@ -185,7 +205,7 @@ groups:
   - name: rlnode-exact
     rules:
       - alert: RlnodeNoLeader
-        expr: rlnode_exact_isolated == 1
+        expr: rlnode_exact_isolated == 1 unless on (job, instance) rlnode_cluster_isolated == 1
         for: 1m
         labels: {severity: critical}
         annotations:

@@ -26,6 +26,12 @@ tests:
           - exp_labels: {severity: warning, job: rlnode}
             exp_annotations:
               summary: "A member of rlnode is missing, or was forgotten in the last 30 minutes. Run rlnode status --fleet."
+      - {alertname: RlnodeHostAbsent, eval_time: 8m, exp_alerts: []}
+  - name: a host of the peers is absent, and Prometheus does not know it
+    interval: 15s
+    input_series:
+      - {series: 'rlnode_cluster_absent_hosts{job="rlnode", instance="b"}', values: 0x19 1x60}
+    alert_rule_test:
       - {alertname: RlnodeHostAbsent, eval_time: 6m, exp_alerts: []}
       - alertname: RlnodeHostAbsent
         eval_time: 8m
@@ -93,6 +99,23 @@ tests:
           - exp_labels: {severity: critical, job: rlnode, instance: a}
             exp_annotations:
               summary: "a keeps its previous limits. Run rlnode validate there."
+  - name: an older version reports no opt-outs, and later one node gets other ones
+    interval: 1m
+    input_series:
+      - {series: 'rlnode_build_info{job="rlnode", instance="a", version="0.9.0"}', values: 1x40}
+      - {series: 'rlnode_build_info{job="rlnode", instance="b", version="0.10.0"}', values: 1x40}
+      - {series: 'rlnode_build_info{job="rlnode", instance="c", version="0.10.0"}', values: _x20 1x20}
+      - {series: 'rlnode_config_info{job="rlnode", instance="a", hash="1"}', values: 1x40}
+      - {series: 'rlnode_config_info{job="rlnode", instance="b", hash="1", opt_outs="1"}', values: 1x40}
+      - {series: 'rlnode_config_info{job="rlnode", instance="c", hash="1", opt_outs="2"}', values: _x20 1x20}
+    alert_rule_test:
+      - {alertname: RlnodeFilesDiffer, eval_time: 19m, exp_alerts: []}
+      - alertname: RlnodeFilesDiffer
+        eval_time: 32m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: rlnode}
+            exp_annotations:
+              summary: "The nodes of rlnode have different limits or lists. Run rlnode status --fleet."
   - name: a certificate and a disk age
     interval: 1m
     input_series:
@@ -105,7 +128,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: rlnode, instance: a}
             exp_annotations:
-              summary: "The certificate of a expires soon. Run rlnode cert renew."
+              summary: "A certificate of a expires soon. rlnode status --fleet says which, and how to renew it."
       - {alertname: RlnodeStorageBehind, eval_time: 6m, exp_alerts: []}
       - alertname: RlnodeStorageBehind
         eval_time: 9m
@@ -126,7 +149,10 @@ tests:
       - {series: 'rlnode_errors_total{job="rlnode", instance="a", kind="accept"}', values: 0x4 1+1x20}
       - {series: 'rlnode_errors_total{job="rlnode", instance="a", kind="malformed"}', values: 0+1x25}
       - {series: 'rlnode_errors_total{job="rlnode", instance="a", kind="forbidden"}', values: 0+1x4 100+100x20}
-      - {series: 'rlnode_missing_attribute_total{job="rlnode", instance="a"}', values: 0x4 1+1x20}
+      - {series: 'rlnode_rule_notices{job="rlnode", instance="a", kind="missing_attribute"}', values: 0x4 1x20}
+      - {series: 'rlnode_rule_notices{job="rlnode", instance="b", kind="missing_attribute"}', values: 0x4 2x20}
+      - {series: 'rlnode_rule_notices{job="rlnode", instance="b", kind="unknown_plan"}', values: 1x25}
+      - {series: 'rlnode_rule_notices{job="rlnode", instance="b", kind="no_checks"}', values: 0x4 1x20}
       - {series: 'rlnode_prompt_frame_duration_seconds_bucket{job="rlnode", instance="a", le="0.0005"}', values: 0+100x10 1000x15}
       - {series: 'rlnode_prompt_frame_duration_seconds_bucket{job="rlnode", instance="a", le="0.004"}', values: 0+100x26}
       - {series: 'rlnode_prompt_frame_duration_seconds_bucket{job="rlnode", instance="a", le="+Inf"}', values: 0+100x26}
@@ -163,9 +189,16 @@ tests:
       - alertname: RlnodeAttributeMissing
         eval_time: 7m
         exp_alerts:
-          - exp_labels: {severity: warning, job: rlnode, instance: a}
+          - exp_labels: {severity: warning, job: rlnode}
             exp_annotations:
-              summary: "Checks at a lack an attribute that a limit needs. Look at the gateway."
+              summary: "A limit of rlnode is not applied, because the checks lack something that it needs. rlnode status --fleet names both."
+      - {alertname: RlnodeNoChecks, eval_time: 4m, exp_alerts: []}
+      - alertname: RlnodeNoChecks
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: rlnode, instance: b}
+            exp_annotations:
+              summary: "b gets no checks any more. Unless the host is drained, its gateway cannot reach the node, and requests pass unchecked."
       - {alertname: RlnodeSlow, eval_time: 11m, exp_alerts: []}
       - alertname: RlnodeSlow
         eval_time: 25m
@@ -396,10 +429,10 @@ tests:
       - {series: 'rlnode_listener_certificate_due_time_seconds{job="rlnode", instance="b"}', values: 0x10}
       - {series: 'rlnode_listener_certificate_end_time_seconds{job="rlnode", instance="b"}', values: 0x10}
     alert_rule_test:
-      - {alertname: RlnodeListenerCertificateExpires, eval_time: 4m, exp_alerts: []}
-      - alertname: RlnodeListenerCertificateExpires
+      - {alertname: RlnodeCertificateExpires, eval_time: 4m, exp_alerts: []}
+      - alertname: RlnodeCertificateExpires
         eval_time: 6m
         exp_alerts:
           - exp_labels: {severity: warning, job: rlnode, instance: a}
             exp_annotations:
-              summary: "The certificate that a shows to callers expires soon. Replace the files of [tls]."
+              summary: "A certificate of a expires soon. rlnode status --fleet says which, and how to renew it."

@@ -78,7 +78,7 @@ impl<'t> Scrape<'t> {
 pub(crate) fn assert_kept(file: &str, scraped: &str) {
     let scrape = Scrape::read(scraped);
     let mut promises = Promises::new(LOSS);
-    for line in text(file).lines() {
+    for line in text(file).lines().filter(|line| !line.starts_with('#')) {
         let expected = Expected::read(line);
         let mut faults = Vec::new();
         if scrape.kind(expected.name) != Some(expected.kind) {

@@ -14,7 +14,7 @@ use super::prometheus::{RULES, program};
 
 /// Each event begins at this second.
 const AT: u64 = 240;
-const END: u64 = 540;
+const END: u64 = 600;
 /// Every scrape falls on a multiple of this many seconds.
 const STEP: usize = 5;
 
@@ -31,10 +31,11 @@ struct Event {
 const MEMBERS: &str = "rlnode_cluster_members";
 const REACHABLE: &str = "rlnode_cluster_reachable";
 const FORGOTTEN: &str = "rlnode_cluster_forgotten_total";
+const CHECKS: &str = "rlnode_checks_total";
 const ISOLATED: &str = "rlnode_cluster_isolated";
 const OVERLOADED: &str = "rlnode_overloaded_seconds_total";
 
-const EVENTS: [Event; 8] = [
+const EVENTS: [Event; 10] = [
     Event {
         name: "a member that is in no list crashes, and is forgotten after ten seconds",
         series: &[
@@ -50,9 +51,24 @@ const EVENTS: [Event; 8] = [
             (MEMBERS, "a", |_| Some(3)),
             (REACHABLE, "a", |s| Some(if s < AT { 3 } else { 1 })),
             (ISOLATED, "a", |s| Some((s >= AT).into())),
+            ("rlnode_exact_isolated", "a", |s| Some((s >= AT).into())),
             ("rlnode_cluster_absent_hosts", "a", |s| Some(if s < AT { 0 } else { 2 })),
         ],
-        alerts: &["RlnodeMemberMissing", "RlnodeIsolated", "RlnodeHostAbsent"],
+        alerts: &["RlnodeMemberMissing", "RlnodeIsolated"],
+    },
+    Event {
+        name: "a gateway cannot reach its node after a restart",
+        series: &[(CHECKS, "a", |s| restarted(s, [5 * s, 0, 0])), (CHECKS, "b", |s| Some(5 * s))],
+        alerts: &["RlnodeNoChecks"],
+    },
+    Event {
+        name: "a busy node restarts without being drained, beside a voter that gets no checks",
+        series: &[
+            (CHECKS, "a", |s| restarted(s, [5 * s, 0, 5 * s.saturating_sub(AT + 45)])),
+            (CHECKS, "b", |s| Some(5 * s)),
+            (CHECKS, "c", |_| Some(0)),
+        ],
+        alerts: &[],
     },
     Event {
         name: "a node is stopped for 30 s, and then needs 15 s to find its peers",
@@ -126,8 +142,9 @@ impl Event {
                 (true, None) => "stale".to_owned(),
                 (true, Some(value)) => value.to_string(),
             };
+            let outcome = if metric == CHECKS { ", outcome='allowed'" } else { "" };
             json!({
-                "series": format!("{metric}{{job='rlnode', instance='{instance}'}}"),
+                "series": format!("{metric}{{job='rlnode', instance='{instance}'{outcome}}}"),
                 "values": Vec::from_iter((0..=END).step_by(STEP).map(sample)).join(" "),
             })
         };

@@ -12,7 +12,7 @@ await shows("#strictest", /^per-key: \d+ or more$/);
 await shows("#attention", /d: the certificate expires in 8 days/);
 await shows("#group", /[abc] decides the exact limits/);
 await shows("#members", /e\s+forgotten for/);
-await shows("#attention", /the limit typo has counted nothing.* lacked remote_addr/);
+await shows("#attention", /checks skip typo, because no check has had remote_addr/);
 await shows("#limits", /typo\s+9\/h\s+0\s+0\s+852\s+login\s+5\/h\s+0\s+0\s+0/);
 await shows("#members", /Checks\/min.*a\s+reachable\s+\d+\s+\d+\s+\d+\.\d/s);
 await shows("#reading", /admitted.*denied/);

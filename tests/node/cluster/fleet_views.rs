@@ -147,17 +147,17 @@ fn top_of_all(node: &Node, members: usize) -> Value {
 #[test]
 fn every_node_names_the_planted_problems_and_who_is_denied() {
     let TroubledFleet { nodes, fleet: _fleet } = TroubledFleet::start();
+    let mut troubles = TROUBLES.to_vec();
+    troubles.insert(2, "missing_attribute a");
     for node in &nodes {
         // A node reuses its peers' reports for a moment, so they may be older than the traffic.
         let mut fleet = Value::Null;
         wait_until("the skips of all members", 2 * PATIENCE, || {
-            fleet = await_attention(node, &TROUBLES);
+            fleet = await_attention(node, &troubles);
             fleet["idle_limits"][0]["skipped"] == 4 * 213
+                && fleet["attention"][2]["subjects"] == json!(["a", "b", "c", "d"])
         });
         assert_eq!(fleet["members"][4]["state"], "forgotten");
-        let notice = &fleet["notices"][0];
-        assert_eq!(notice["kind"], "missing_attribute");
-        assert_eq!(notice["subjects"], json!(["a", "b", "c", "d"]));
         assert_eq!(node.metrics().sum("rlnode_cluster_absent_hosts", &[]), 1);
     }
     let status = command(&nodes[3], &["status", "--fleet"]);

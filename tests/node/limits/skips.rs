@@ -1,6 +1,7 @@
 //! What the fleet's status says about limits that skip checks.
 
-use testkit::{Config, Listener, Node, check, run};
+use testkit::time::PATIENCE;
+use testkit::{Config, Ended, Fleet, Listener, Node, check, run, wait_until};
 
 const LIMITS: &str = r#"
 [request]
@@ -45,51 +46,59 @@ fn each_way_to_check_counts_one_skip_and_a_look_counts_none() {
     }
 }
 
-/// Such a limit once let everything pass, while the status said "nothing needs attention".
-#[test]
-fn the_status_names_the_value_that_always_lacks_and_keeps_its_exit_code() {
-    let node = Node::start(&Config::new(LIMITS));
+fn forward(node: &Node, count: usize, own: (&str, &str)) {
     let headers = [
         ("X-Forwarded-Method", "GET"),
         ("X-Forwarded-Uri", "/api"),
         ("X-Forwarded-For", "192.0.2.1"),
+        own,
     ];
     let mut connection = node.connection();
-    for _ in 0..100 {
+    for _ in 0..count {
         let response = connection.request("GET", "/v1/request", &headers, b"");
         assert!(response.status < 300, "{}", response.text());
     }
-    let status = run(&["status", "--fleet", "--addr", &node.http_path().display().to_string()]);
-    assert_eq!(status.code, Some(0), "{status:?}");
+}
+
+fn fleet_status(node: &Node) -> Ended {
+    run(&["status", "--fleet", "--addr", &node.http_path().display().to_string()])
+}
+
+fn missing_values(node: &Node) -> u64 {
+    node.metrics().sum("rlnode_rule_notices", &[("kind", "missing_attribute")])
+}
+
+/// Such a limit once let everything pass, while the status said "nothing needs attention".
+#[test]
+fn a_value_that_never_comes_is_a_problem() {
+    let node = Node::start(&Config::new(LIMITS));
+    forward(&node, 100, ("Accept", "*/*"));
+    wait_until("both problems", PATIENCE, || missing_values(&node) == 2);
+    let status = fleet_status(&node);
+    assert_eq!(status.code, Some(1), "{status:?}");
     for words in [
-        "requests may pass unlimited",
-        "`login` has counted nothing, and has skipped 100 checks that lacked `usr`",
-        "`monthly` has counted nothing, and has skipped 100 checks that lacked `key`",
+        "checks skip `login`, because no check has had `usr`",
+        "checks skip `monthly`, because no check has had `key`",
+        "takes it from `header:x-api-key`",
         "monthly        0       0      100  1000/month",
     ] {
         assert!(status.stdout.contains(words), "{words}: {}", status.stdout);
     }
-    assert_eq!(node.metrics().sum("rlnode_rule_notices", &[("kind", "missing_attribute")]), 2);
     let own = run(&["status", "--addr", &node.http_path().display().to_string()]);
-    assert!(own.stdout.contains("notice: the limit `login` has counted nothing"), "{own:?}");
+    assert!(own.stdout.contains("** checks skip `login`"), "{own:?}");
+    assert!(node.log().wait_for("checks skip `login`", PATIENCE));
 }
 
-/// Such a rule once let every crawler pass, and nothing said so.
 #[test]
-fn an_attribute_without_a_source_is_a_problem_until_the_file_declares_it() {
-    let rule =
-        "[[limit]]\nname = 'crawlers'\nmatch.agent = '*secretbot*'\nkey = '*'\nrate = '5/h'\n";
-    let headers =
-        [("X-Forwarded-Method", "GET"), ("X-Forwarded-Uri", "/"), ("X-Forwarded-For", "192.0.2.1")];
-    for (top, code) in [("", 1), ("[request.attributes]\nagent = \"gateway\"\n", 0)] {
-        let node = Node::start(&Config::new(&format!("{top}{rule}")));
-        let mut connection = node.connection();
-        for _ in 0..10 {
-            assert!(connection.request("GET", "/v1/request", &headers, b"").status < 300);
-        }
-        let status = run(&["status", "--fleet", "--addr", &node.http_path().display().to_string()]);
-        assert_eq!(status.code, Some(code), "{status:?}");
-        assert_eq!(status.stdout.contains("`agent = \"gateway\"`"), code == 1, "{status:?}");
-        assert!(!status.stdout.contains("secretbot"), "{status:?}");
-    }
+fn a_value_under_present_is_a_problem_until_any_member_has_had_it() {
+    let file = "[request]\nkey = 'header:X-Api-Kye'\n\
+                [[limit]]\nname = 'per-key'\nrate = '100/h'\npresent = ['key']";
+    let fleet = Fleet::new(&["a", "b"], file);
+    let nodes = fleet.start();
+    // Neither member has enough checks alone.
+    nodes.iter().for_each(|node| forward(node, 150, ("X-Api-Key", "ann")));
+    let problem = "a, b: checks skip `per-key`, because no check has had `key`";
+    wait_until("one problem", 3 * PATIENCE, || fleet_status(&nodes[0]).stdout.contains(problem));
+    forward(&nodes[1], 1, ("X-Api-Kye", "ann"));
+    wait_until("its end", 3 * PATIENCE, || nodes.iter().all(|node| missing_values(node) == 0));
 }

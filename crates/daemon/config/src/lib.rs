@@ -10,6 +10,7 @@
 //! | [`diff`] | what a new file would change, and whose usage it would lose |
 //! | `explain` | the text of `rlnode explain` |
 //! | [`public`] | errors and warnings without the file's values, for the log and for non-operators |
+//! | [`opt_outs`] | the settings that switch off a default, for the comparison of hosts |
 //! | `file` | the whole file: its top level, the resulting [`Config`], and what a reload changes |
 //! | `write` | compiled limits as a file again |
 //! | `customers` | a limit's table of customers, from CSV |
@@ -37,6 +38,7 @@ mod explain;
 mod file;
 mod fit;
 mod lint;
+pub mod opt_outs;
 pub mod public;
 mod rights;
 mod syntax;

@@ -1,4 +1,4 @@
-//! Lists what the limits need from their checks, so that a notice can name those that go without.
+//! Lists what the limits need from their checks, so that the status can name those that go without.
 
 use compact::{SortedMap, SortedSet};
 use limiter::internals::{CountedEvent, Lists, Rule};
@@ -22,6 +22,9 @@ pub struct LimitNeeds {
     pub address: Vec<String>,
     /// They count by the key, which is the address unless the gateway adds one.
     pub address_as_key: Vec<String>,
+    /// The key and the attributes without which a rule cannot apply. Each has the labels of the rules
+    /// that need it for a condition, and none if only key templates need it.
+    pub values: SortedMap<String, Vec<String>>,
     /// The attributes without which a rule cannot apply, and for which the file names no source.
     /// Each has the first limit that needs it.
     pub undeclared: SortedMap<String, String>,
@@ -41,24 +44,37 @@ impl LimitNeeds {
             if rules.iter().any(Rule::is_carried) {
                 continue;
             }
-            let mut selectors = vec![limit.selector()];
-            selectors.extend(limit.overrides().iter().map(|it| &it.selector));
-            selectors.extend(counted_selector(&rules[0]));
+            let mut selectors = vec![(limit.name(), limit.selector())];
+            for rule in rules {
+                let Some(index) = rule.at().override_index else { continue };
+                selectors.push((rule.label(), &limit.overrides()[index].selector));
+            }
+            selectors.extend(counted_selector(&rules[0]).map(|it| (limit.name(), it)));
             let mut fields = SortedSet::new();
             let mut needed = SortedSet::new();
-            for selector in &selectors {
+            for (label, selector) in &selectors {
                 fields.extend(selector.attribute_names());
                 let conditions = Conditions::new(selector);
                 fields.extend(conditions.fields());
-                needed.extend(conditions.needed());
+                for name in conditions.needed() {
+                    needed.insert(name);
+                    let labels = needs.values.entry(name.to_owned()).or_default();
+                    labels.push((*label).to_owned());
+                    labels.dedup();
+                }
             }
             if rules.iter().any(has_bucket) {
                 fields.extend(key_fields(limit.key()));
                 let in_path: SortedSet<_> = rules.iter().flat_map(Rule::path_fields).collect();
                 needed.extend(key_fields(limit.key()).filter(|it| !in_path.contains(it)));
             }
-            for name in needed.into_iter().filter(|it| lacks_source(Some(request), it)) {
-                needs.undeclared.entry(name.to_owned()).or_insert_with(|| limit.name().to_owned());
+            // Every check has an endpoint, even if that is empty.
+            for name in needed.into_iter().filter(|it| *it != "endpoint") {
+                needs.values.entry(name.to_owned()).or_default();
+                if lacks_source(Some(request), name) {
+                    let first = || limit.name().to_owned();
+                    needs.undeclared.entry(name.to_owned()).or_insert_with(first);
+                }
             }
 
             let mut read = request.sources().filter(|(_, source)| **source != Source::Gateway);
@@ -69,7 +85,7 @@ impl LimitNeeds {
                 needs.responses.push(limit.name().to_owned());
             }
             // A name such as `export` is sent only with the checks that mean it, which may be rare.
-            if selectors.iter().flat_map(|it| it.endpoints()).any(|it| it.contains('/')) {
+            if selectors.iter().flat_map(|(_, it)| it.endpoints()).any(|it| it.contains('/')) {
                 needs.path.push(limit.name().to_owned());
             }
             if fields.contains("ip") {

@@ -34,8 +34,7 @@ pub(super) fn format_exact(exact: &ExactJson, is_cut_off: bool, unix_ms: u64) ->
         "  requests to the leader: {answered} answered in about {round_trip_us} us, {unanswered} \
          unanswered, {lost} possibly lost"
     );
-    let problems = attention::of_voters(exact, (unix_ms / 1_000).cast_signed());
-    for problem in problems.iter().filter(|it| !(is_cut_off && it.follows_from_cut_off())) {
+    for problem in attention::of_voters(exact, is_cut_off, (unix_ms / 1_000).cast_signed()) {
         let _ = writeln!(text, "** {}", escaped(&problem.to_string()));
     }
     text

@@ -4,10 +4,9 @@ use std::fmt::Write;
 
 use compact::SortedMap;
 use config::display::{self, escaped};
-use server::report::fleet::attention::Severity;
 use server::report::fleet::{FleetJson, FleetLimit, FleetMember, Health, MemberState};
 use server::report::query::NoReport;
-use serving::node::findings::FindingKind;
+use serving::node::findings::{FindingKind, Severity};
 
 use super::columns::align;
 use super::exact_text::format_voters;
@@ -32,10 +31,9 @@ const DIGEST_CHARS: usize = 8;
 
 /// Formats what needs attention, the members, and the limits.
 pub(super) fn format_fleet(fleet: &FleetJson) -> String {
-    let may_pass_unlimited = fleet.notices.iter().any(|it| it.kind.is_some());
-    let proxy_address = Some(FindingKind::ProxyAddress.as_str());
+    let may_pass_unlimited = fleet.notices.iter().any(|it| it.kind != FindingKind::Other);
     let verdict = match fleet.attention.len() {
-        0 if fleet.notices.iter().any(|it| it.kind.as_deref() == proxy_address) => {
+        0 if fleet.notices.iter().any(|it| it.kind == FindingKind::ProxyAddress) => {
             "the nodes are healthy, but callers seem to share a proxy's address".to_owned()
         }
         0 if may_pass_unlimited => {
@@ -61,7 +59,7 @@ pub(super) fn format_fleet(fleet: &FleetJson) -> String {
             text,
             "\nnotice   {}: {}\n",
             escaped(&it.subjects.join(", ")),
-            escaped(&it.text)
+            escaped(&it.text())
         );
     }
     let mut rows = vec![COLUMNS.map(str::to_owned).to_vec()];

@@ -98,7 +98,8 @@ fn format_status(status: &NodeStatusJson) -> String {
         store.missing_attribute
     );
     for notice in &status.notices {
-        let _ = writeln!(text, "notice: {}", display::escaped(&notice.text));
+        let label = if notice.is_problem() { "**" } else { "notice:" };
+        let _ = writeln!(text, "{label} {}", display::escaped(&notice.text()));
     }
     for requests in &status.ambiguous {
         let _ = writeln!(text, "ambiguous: {}", requests.describe(clock::unix_ms()));

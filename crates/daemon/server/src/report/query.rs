@@ -5,6 +5,7 @@ use member::internals::PeerReply;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serving::node::Node;
+use serving::node::awaited::NeededValue;
 
 use super::denial_search::DenialSearch;
 
@@ -21,6 +22,8 @@ pub(super) enum Query {
     Denials { search: Box<DenialSearch> },
     /// Asks whether the peer is new, and how many clients it has on TCP.
     Vacancy,
+    /// Asks which of the values that its rules need have come.
+    Values,
 }
 
 /// What to rank.
@@ -68,6 +71,12 @@ pub(super) async fn ask<T: DeserializeOwned>(
     };
     let replies = node.ask_peers(to_body(query)).await;
     replies.into_iter().map(|(name, reply)| (name, read(reply))).collect()
+}
+
+/// Returns what the linked peers know of the values that their rules need.
+pub(crate) async fn ask_for_values(node: &Node) -> Vec<NeededValue> {
+    let replies = ask::<Vec<NeededValue>>(node, &Query::Values).await;
+    replies.into_iter().filter_map(|(_, reply)| reply.ok()).flatten().collect()
 }
 
 pub(super) fn to_body(value: &impl Serialize) -> Vec<u8> {

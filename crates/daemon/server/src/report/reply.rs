@@ -21,6 +21,7 @@ pub(crate) async fn answer(node: &Arc<Node>, body: &[u8]) -> Option<Vec<u8>> {
             DenialsJson::of_node(node, *search).await.ok().as_ref().map(to_body)
         }
         Query::Vacancy => Vacancy::of(node).as_ref().map(to_body),
+        Query::Values => Some(to_body(&node.needed_values())),
         Query::Top(options) => {
             let node = Arc::clone(node);
             tokio::task::spawn_blocking(move || TopJson::reply(&node, &options)).await.ok()

@@ -10,6 +10,7 @@ use serving::disk::audit::AuditHandle;
 use serving::disk::storage::{Storage, StorageStatus};
 use serving::node::Node;
 use serving::node::access::Audience;
+use serving::node::findings::{Finding, as_notices};
 use serving::node::labels::{CheckOutcome, ListenerFault, ListenerKind};
 use serving::node::overload::Overload;
 use serving::node::restarts::ProcessStatus;
@@ -18,7 +19,6 @@ use super::ambiguous::AmbiguousStatus;
 use super::cluster_status::ClusterStatusJson;
 use super::customers::CustomersStatus;
 use super::exact::ExactJson;
-use super::fleet::FleetNotice;
 use super::limits::limits_hash;
 
 const NS_PER_MS: u64 = 1_000_000;
@@ -63,8 +63,9 @@ pub struct NodeStatusJson {
     pub limits: Vec<LimitStatus>,
     /// The requests that were refused as ambiguous, or would be without shadow mode.
     pub ambiguous: Vec<AmbiguousStatus>,
-    /// The rules that cannot work with the checks that this node gets.
-    pub notices: Vec<FleetNotice>,
+    /// The problems and notices about limits that this node may not apply.
+    #[serde(with = "as_notices")]
+    pub notices: Vec<Finding>,
     /// The table of each limit that has one.
     pub customers: Vec<CustomersStatus>,
     /// One entry per kind of listener.
@@ -308,7 +309,7 @@ impl NodeStatusJson {
             audit: node.audit().map(AuditStatus::new),
             limits: rules.map(|(rule, counts)| LimitStatus::new(rule, counts)).collect(),
             ambiguous: AmbiguousStatus::of(node, audience),
-            notices: FleetNotice::of_rules(node),
+            notices: node.findings(),
             customers: CustomersStatus::of(&plan),
             listeners: ListenerKind::ALL.map(|listener| listener_status(node, listener)).into(),
         }

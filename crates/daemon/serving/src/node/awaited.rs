@@ -1,81 +1,131 @@
-//! Notes whether any check has carried the attributes that rules need, and the file does not declare.
+//! Notes whether any check has had the values that the rules need.
 //!
-//! A sample would miss a rare attribute, so this sees every check until all have come.
+//! A sample would miss a rare value, so this sees every check until all have come.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::ArcSwap;
+use compact::SortedMap;
+use config::LiveSettings;
 use limiter::internals::ATTRIBUTES_MAX;
+use serde::{Deserialize, Serialize};
+
+use super::Node;
+
+/// More than a check can have, because each application may send its own attributes.
+const AWAITED_MAX: usize = 2 * ATTRIBUTES_MAX;
 
 #[derive(Debug, Default)]
-pub(super) struct AwaitedAttributes {
+pub(super) struct AwaitedValues {
     /// Spares a check the list once nothing is awaited.
     is_waiting: AtomicBool,
-    attributes: ArcSwap<Vec<Arc<Awaited>>>,
+    values: ArcSwap<Vec<Arc<Awaited>>>,
 }
 
 #[derive(Debug)]
 struct Awaited {
     name: String,
-    /// The node's forwarded requests when a rule began to need it.
-    forwarded_before: u64,
-    is_carried: AtomicBool,
+    source: Option<String>,
+    /// The node's checks when a rule began to need it from that source.
+    checks_before: u64,
+    has_come: AtomicBool,
 }
 
-impl AwaitedAttributes {
-    /// Awaits the first of `names`, as many as one check can carry. It keeps what it knows of them.
-    pub(super) fn replace<'n>(&self, names: impl Iterator<Item = &'n String>, forwarded: u64) {
-        let known = self.attributes.load();
-        let to_awaited = |name: &String| match known.iter().find(|it| it.name == *name) {
-            Some(awaited) => Arc::clone(awaited),
-            None => Arc::new(Awaited {
-                name: name.clone(),
-                forwarded_before: forwarded,
-                is_carried: AtomicBool::new(false),
-            }),
-        };
-        self.attributes.store(Arc::new(names.take(ATTRIBUTES_MAX).map(to_awaited).collect()));
+/// What one member knows of a value that its rules need. Members exchange this as JSON.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NeededValue {
+    /// `key`, or the name of an attribute.
+    pub name: String,
+    /// Its source in `[request]`, as the file writes it.
+    pub source: Option<String>,
+    /// The checks that have come without it. `None` means that some member has had it.
+    pub checks_without: Option<u64>,
+}
+
+impl AwaitedValues {
+    /// Awaits the values that `settings` need. One whose source has changed must come again.
+    pub(super) fn replace(&self, settings: &LiveSettings, checks: u64) {
+        let known = self.values.load();
+        let mut values = Vec::new();
+        for name in settings.needs.values.keys().take(AWAITED_MAX) {
+            let source = settings.request.sources().find(|(field, _)| field == name);
+            let source = source.map(|(_, source)| source.to_string());
+            values.push(match known.iter().find(|it| it.name == *name && it.source == source) {
+                Some(awaited) => Arc::clone(awaited),
+                None => Arc::new(Awaited {
+                    name: name.clone(),
+                    source,
+                    checks_before: checks,
+                    has_come: AtomicBool::new(false),
+                }),
+            });
+        }
+        self.values.store(Arc::new(values));
         self.is_waiting.store(true, Ordering::SeqCst);
     }
 
-    /// `carries` says whether the checks at hand have the attribute with a name.
+    /// `have` says whether the checks at hand have the value with a name.
     #[inline]
-    pub(super) fn note(&self, carries: impl Fn(&[u8]) -> bool) {
+    pub(super) fn note(&self, have: impl Fn(&str) -> bool) {
         if self.is_waiting.load(Ordering::Relaxed) {
-            self.inspect(&carries);
+            self.inspect(&|awaited| have(&awaited.name));
         }
-    }
-
-    pub(super) fn lacking(&self, forwarded: u64, requests_min: u64) -> Vec<String> {
-        let attributes = self.attributes.load();
-        let lacking = attributes.iter().filter(|it| {
-            !it.is_carried() && forwarded.saturating_sub(it.forwarded_before) >= requests_min
-        });
-        lacking.map(|it| it.name.clone()).collect()
     }
 
     #[inline(never)]
-    fn inspect(&self, carries: &dyn Fn(&[u8]) -> bool) {
-        let attributes = self.attributes.load();
-        for awaited in attributes.iter().filter(|it| !it.is_carried()) {
-            if carries(awaited.name.as_bytes()) {
-                awaited.is_carried.store(true, Ordering::Relaxed);
-            }
+    fn inspect(&self, has_come: &dyn Fn(&Awaited) -> bool) {
+        let values = self.values.load();
+        for awaited in values.iter().filter(|it| !it.has_come() && has_come(it)) {
+            awaited.has_come.store(true, Ordering::Relaxed);
         }
-        if !attributes.iter().all(|it| it.is_carried()) {
+        if !values.iter().all(|it| it.has_come()) {
             return;
         }
         self.is_waiting.store(false, Ordering::SeqCst);
         // A reload may have added a name since the list was read.
-        if !self.attributes.load().iter().all(|it| it.is_carried()) {
+        if !self.values.load().iter().all(|it| it.has_come()) {
             self.is_waiting.store(true, Ordering::SeqCst);
         }
     }
 }
 
 impl Awaited {
-    fn is_carried(&self) -> bool {
-        self.is_carried.load(Ordering::Relaxed)
+    fn has_come(&self) -> bool {
+        self.has_come.load(Ordering::Relaxed)
+    }
+}
+
+impl Node {
+    /// The values that the rules need, and whether they have come.
+    pub fn needed_values(&self) -> Vec<NeededValue> {
+        let checks = self.counters().gateways().checks();
+        let values = self.evidence.awaited.values.load();
+        let describe = |awaited: &Arc<Awaited>| NeededValue {
+            name: awaited.name.clone(),
+            source: awaited.source.clone(),
+            checks_without: (!awaited.has_come())
+                .then(|| checks.saturating_sub(awaited.checks_before)),
+        };
+        values.iter().map(describe).collect()
+    }
+
+    /// Stops awaiting the values that a peer has had from the same source.
+    pub fn learn_values(&self, of_peers: &[NeededValue]) {
+        self.evidence.awaited.inspect(&|awaited| {
+            let mut have_come = of_peers.iter().filter(|it| it.checks_without.is_none());
+            have_come.any(|it| it.name == awaited.name && it.source == awaited.source)
+        });
+    }
+
+    /// The attributes without a source that no check has had, although gateways forward requests.
+    /// Each has the first limit that needs it.
+    pub fn undeclared_attributes(&self) -> SortedMap<String, String> {
+        let is_forwarding = self.counters().gateways().forwarded >= super::evidence::CHECKS_MIN;
+        let mut lacking = self.needed_values();
+        lacking.retain(|value| is_forwarding && value.checks_without.is_some());
+        let mut undeclared = self.settings().needs.undeclared.clone();
+        undeclared.retain(|name, _| lacking.iter().any(|value| value.name == *name));
+        undeclared
     }
 }

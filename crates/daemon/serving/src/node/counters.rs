@@ -45,6 +45,13 @@ pub struct GatewayCounts {
     pub reported: u64,
 }
 
+impl GatewayCounts {
+    /// All checks that were admitted or denied.
+    pub fn checks(self) -> u64 {
+        self.forwarded + self.unforwarded
+    }
+}
+
 #[derive(Debug, Default)]
 struct ListenerGauges {
     connections_open: AtomicU64,

@@ -1,46 +1,49 @@
 //! Notes what the checks carry, so that the daemon can find the rules that lack something.
 //!
 //! It inspects at most a few checks in each second. Any other check only reads flags, unless
-//! an undeclared attribute is still awaited.
+//! a value that a rule needs is still awaited.
 
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use arrayvec::ArrayVec;
-use compact::SortedMap;
-use limiter::Request;
-use limiter::internals::forwarded_addresses;
+use limiter::internals::{DEFAULT_UNIT, KEY_FIELD, Readings, UNIT_BYTES_MAX, forwarded_addresses};
+use limiter::{Op, Request};
 use parking_lot::Mutex;
 use wire::forwarded::{MiddlewareRequest, RawRequest, RequestReader};
 
-use super::awaited::AwaitedAttributes;
+use super::awaited::AwaitedValues;
 use super::labels::ListenerKind;
 
-/// The forwarded requests that are inspected in a second.
+/// Fewer checks may be an operator's trials.
+pub const CHECKS_MIN: u64 = 10;
+/// The checks that are inspected in a second. Health checks are fewer.
 const SAMPLE_LEN: usize = 8;
-/// Health checks are fewer than this in any second.
-const PROBES_PER_SECOND_MAX: u64 = SAMPLE_LEN as u64;
-/// They ask for at most this many targets, such as for readiness, liveness and metrics.
+/// Health checks ask for at most this many targets, such as for readiness, liveness and metrics.
 const PROBED_TARGETS_MAX: usize = 3;
-/// Fewer other checks may be those of a scanner at night.
-const VISITS_MIN: u64 = 50;
+/// The targets are forgotten after this many seconds, because visitors may have brought them.
+const PROBED_FOR_S: u64 = 60;
 
 /// What the checks reveal about the gateway's setup, for the daemon's diagnosis.
 #[derive(Debug, Default)]
 pub struct Evidence {
     has_endpoints: AtomicBool,
-    /// The checks since the start cannot all have been health checks.
-    has_visitors: AtomicBool,
     probes: Mutex<Probes>,
     is_sample_full: AtomicBool,
     sample: Mutex<RequestSample>,
-    awaited: AwaitedAttributes,
+    pub(super) awaited: AwaitedValues,
 }
 
-/// Counts of one second's first forwarded requests.
+/// Counts of one second's first checks.
 #[derive(Clone, Debug, Default)]
 pub struct RequestSample {
     /// How many were inspected.
+    checks: u64,
+    /// Those that were certainly no health checks.
+    visits: u64,
+    /// The unit of each cost that they stated.
+    pub units: Vec<Vec<u8>>,
+    /// Those that were forwarded requests.
     pub requests: u64,
     /// Their `X-Forwarded-For` names another caller than the counted one.
     pub relayed: ArrayVec<Relayed, SAMPLE_LEN>,
@@ -50,6 +53,17 @@ pub struct RequestSample {
     pub without_address: u64,
     /// All of that second's requests whose answer Envoy ignores.
     pub ignored_answers: u64,
+}
+
+impl RequestSample {
+    /// Returns how many of that second's `checks` cannot be explained as health checks.
+    pub fn without_health_checks(&self, checks: u64) -> u64 {
+        if self.is_full() { checks } else { checks.min(self.visits) }
+    }
+
+    fn is_full(&self) -> bool {
+        self.checks >= SAMPLE_LEN as u64
+    }
 }
 
 /// A request whose `X-Forwarded-For` begins with another address than the counted one.
@@ -79,29 +93,38 @@ impl Relayed {
     }
 }
 
-/// The checks so far, while they may be health checks.
+/// The targets that health checks may have.
 #[derive(Debug, Default)]
 struct Probes {
     targets: ArrayVec<Vec<u8>, PROBED_TARGETS_MAX>,
-    checks_this_second: u64,
-    /// The checks that were certainly none.
-    visits: u64,
+    age_s: u64,
+}
+
+impl Probes {
+    /// Whether a request may be a health check. `target` begins with the method.
+    fn covers(&mut self, target: &[u8]) -> bool {
+        let reads =
+            ["GET ", "HEAD ", "OPTIONS "].iter().any(|it| target.starts_with(it.as_bytes()));
+        let is_known = self.targets.iter().any(|it| it == target);
+        is_known || (reads && self.targets.try_push(target.to_vec()).is_ok())
+    }
 }
 
 impl Evidence {
-    /// Notes checks that are no forwarded requests.
+    /// Notes checks that are no forwarded requests. A peek proves nothing, since operators send them.
     #[inline]
     pub(super) fn note_checks(&self, checks: &[Request<'_>]) {
-        if !self.has_endpoints() && checks.iter().any(|it| !it.endpoint.is_empty()) {
+        let spending = || checks.iter().filter(|check| check.op != Op::Peek);
+        if !self.has_endpoints() && spending().any(|check| !check.endpoint.is_empty()) {
             self.has_endpoints.store(true, Ordering::Relaxed);
         }
-        if !self.has_visitors.load(Ordering::Relaxed) {
-            checks.iter().for_each(|check| self.note_target(check.endpoint));
+        if !self.is_sample_full.load(Ordering::Relaxed) {
+            // A check with its own terms counts in no limit of the file.
+            for check in spending().filter(|check| check.terms.is_none()).take(SAMPLE_LEN) {
+                self.add_to_sample(check.endpoint, &check.costs, |_| {});
+            }
         }
-        self.awaited.note(|name| {
-            let mut attributes = checks.iter().flat_map(|check| &check.attributes);
-            attributes.any(|(it, value)| *it == name && !value.is_empty())
-        });
+        self.awaited.note(|name| spending().any(|check| has_value(check, name)));
     }
 
     #[inline]
@@ -109,6 +132,7 @@ impl Evidence {
         &self,
         reader: &RequestReader,
         request: &RawRequest<'_>,
+        readings: &Readings<'_>,
         middleware: Option<&MiddlewareRequest<'_>>,
         listener: ListenerKind,
     ) {
@@ -116,28 +140,12 @@ impl Evidence {
             let has_key = request.has_added_key()
                 || middleware
                     .is_some_and(|it| !it.added.key.is_empty() || !it.key_header.is_empty());
-            self.inspect(reader, request, has_key, listener);
+            self.inspect(reader, request, &readings.costs, has_key, listener);
         }
         self.awaited.note(|name| {
-            if let Some(middleware) = middleware {
-                let mut attributes = middleware.added.attributes.iter();
-                return attributes.any(|(it, value)| *it == name && !value.is_empty());
-            }
-            let mut added =
-                request.added.iter().filter(|(_, value)| !value.trim_ascii().is_empty());
-            added.any(|(it, _)| it.strip_prefix(b"attr.") == Some(name))
+            let fields = readings.fields().filter(|field| field.name == name);
+            fields.flat_map(|field| field.values()).any(|value| !value.is_empty())
         });
-    }
-
-    /// Looks for the attributes of `undeclared` from now on. The node has had `forwarded` requests.
-    pub(super) fn await_attributes(&self, undeclared: &SortedMap<String, String>, forwarded: u64) {
-        self.awaited.replace(undeclared.keys(), forwarded);
-    }
-
-    /// The awaited attributes that no check has carried, although the node's `forwarded` requests
-    /// have grown by `requests_min` meanwhile.
-    pub(crate) fn lacking_attributes(&self, forwarded: u64, requests_min: u64) -> Vec<String> {
-        self.awaited.lacking(forwarded, requests_min)
     }
 
     /// Counts a request for which Envoy has sent no address.
@@ -155,15 +163,14 @@ impl Evidence {
         self.has_endpoints.load(Ordering::Relaxed)
     }
 
-    /// Whether the node may have had little but health checks since its start.
-    pub fn has_only_health_checks(&self) -> bool {
-        !self.has_visitors.load(Ordering::Relaxed) && !self.probes.lock().targets.is_empty()
-    }
-
     /// Returns the sample, and begins the next. The daemon calls this once a second.
     pub fn take_sample(&self) -> RequestSample {
-        self.probes.lock().checks_this_second = 0;
         let mut sample = self.sample.lock();
+        let mut probes = self.probes.lock();
+        probes.age_s += 1;
+        if probes.age_s == PROBED_FOR_S {
+            *probes = Probes::default();
+        }
         self.is_sample_full.store(false, Ordering::Relaxed);
         std::mem::take(&mut sample)
     }
@@ -173,39 +180,52 @@ impl Evidence {
         &self,
         reader: &RequestReader,
         request: &RawRequest<'_>,
+        costs: &[(&[u8], u64)],
         has_added_key: bool,
         listener: ListenerKind,
     ) {
         self.has_endpoints.store(true, Ordering::Relaxed);
-        self.note_target(&[request.method, request.target].join(&b' '));
         // Over HTTP, only `ip_header` gives an address that `X-Forwarded-For` lacks. The gateway has
         // then replaced that header with the address of the proxy, which is no evidence.
         let is_named_elsewhere = listener == ListenerKind::Http && !request.is_address_forwarded();
         let is_relayed = !is_named_elsewhere && reader.trusted_proxies.hides_caller(request);
         let relayed = if is_relayed { Relayed::of(reader, request) } else { None };
-        let mut sample = self.sample.lock();
-        // Other threads may have filled the sample meanwhile.
-        if sample.requests >= SAMPLE_LEN as u64 {
-            return;
-        }
-        sample.requests += 1;
-        sample.relayed.extend(relayed);
-        sample.with_added_key += u64::from(has_added_key);
-        self.is_sample_full.store(sample.requests >= SAMPLE_LEN as u64, Ordering::Relaxed);
+        self.add_to_sample(&[request.method, request.target].join(&b' '), costs, |sample| {
+            sample.requests += 1;
+            sample.relayed.extend(relayed);
+            sample.with_added_key += u64::from(has_added_key);
+        });
     }
 
-    /// `target` begins with the method.
+    /// Adds a check to the sample, and lets `add_details` complete it.
     #[cold]
-    fn note_target(&self, target: &[u8]) {
-        let reads =
-            ["GET ", "HEAD ", "OPTIONS "].iter().any(|it| target.starts_with(it.as_bytes()));
-        let mut probes = self.probes.lock();
-        let is_known = probes.targets.iter().any(|it| it == target);
-        let is_probe = is_known || (reads && probes.targets.try_push(target.to_vec()).is_ok());
-        probes.visits += u64::from(!is_probe);
-        probes.checks_this_second += 1;
-        if probes.visits >= VISITS_MIN || probes.checks_this_second >= PROBES_PER_SECOND_MAX {
-            self.has_visitors.store(true, Ordering::Relaxed);
+    fn add_to_sample(
+        &self,
+        target: &[u8],
+        costs: &[(&[u8], u64)],
+        add_details: impl FnOnce(&mut RequestSample),
+    ) {
+        let mut sample = self.sample.lock();
+        // Other threads may have filled the sample meanwhile.
+        if sample.is_full() {
+            return;
         }
+        sample.checks += 1;
+        sample.visits += u64::from(!self.probes.lock().covers(target));
+        for &(unit, cost) in costs {
+            let unit = if unit.is_empty() { DEFAULT_UNIT.as_bytes() } else { unit };
+            // Some clients spell out the default cost. A longer unit makes the check fail.
+            let default_cost = u64::from(unit == DEFAULT_UNIT.as_bytes());
+            if cost > default_cost && unit.len() <= UNIT_BYTES_MAX {
+                sample.units.push(unit.to_vec());
+            }
+        }
+        add_details(&mut sample);
+        self.is_sample_full.store(sample.is_full(), Ordering::Relaxed);
     }
+}
+
+fn has_value(check: &Request<'_>, name: &str) -> bool {
+    let mut attributes = check.attributes.iter();
+    name == KEY_FIELD || attributes.any(|(it, value)| *it == name.as_bytes() && !value.is_empty())
 }

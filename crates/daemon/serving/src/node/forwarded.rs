@@ -141,13 +141,13 @@ impl Node {
             warn_of_overruled_addition(now_ns, listener, name);
         }
         let settings = self.settings();
-        self.evidence.note_forwarded(&settings.request, request, None, listener);
+        let readings = settings.request.read(request);
+        self.evidence.note_forwarded(&settings.request, request, &readings, None, listener);
         let reserving = match end {
             ResponseEnd::Reported => Reserving::Slots,
             ResponseEnd::Unknown => Reserving::Nothing,
         };
-        let read =
-            ReadRequest { raw: request, readings: settings.request.read(request), reserving };
+        let read = ReadRequest { raw: request, readings, reserving };
         Ok(self.check_forwarded(now_ns, &settings, read, listener, wait_of(max_wait)))
     }
 
@@ -171,8 +171,8 @@ impl Node {
             return Ok(None);
         }
         let raw = &request.to_raw();
-        self.evidence.note_forwarded(&settings.request, raw, Some(request), listener);
         let readings = settings.request.read_middleware(request);
+        self.evidence.note_forwarded(&settings.request, raw, &readings, Some(request), listener);
         let read = ReadRequest { raw, readings, reserving: request.mode.reserving() };
         Ok(Some(self.check_forwarded(now_ns, &settings, read, listener, wait_of(max_wait))))
     }

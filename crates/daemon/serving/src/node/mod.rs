@@ -14,7 +14,7 @@
 
 pub mod access;
 pub mod ambiguous;
-mod awaited;
+pub mod awaited;
 mod batch;
 mod blocks;
 mod check;
@@ -40,8 +40,8 @@ pub mod restarts;
 mod roster;
 #[cfg(any(test, feature = "scripted"))]
 pub mod scripted;
-pub mod skips;
-mod slots;
+mod skips;
+pub mod slots;
 mod submission;
 pub mod sweep;
 pub mod traffic;
@@ -216,8 +216,7 @@ impl Node {
 
     /// Replaces the active settings.
     pub fn apply(&self, settings: LiveSettings) {
-        self.evidence
-            .await_attributes(&settings.needs.undeclared, self.counters().gateways().forwarded);
+        self.evidence.awaited.replace(&settings, self.counters().gateways().checks());
         self.settings.store(Arc::new(settings));
     }
 

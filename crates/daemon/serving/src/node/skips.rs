@@ -4,7 +4,7 @@
 use std::collections::{HashMap, VecDeque};
 
 use limiter::Plan;
-use limiter::internals::{Rule, RuleCounts, TOP_MINUTES_MAX};
+use limiter::internals::TOP_MINUTES_MAX;
 
 /// The heavy hitters cover their whole minutes and the running one, and so does this log.
 const KEPT_NS: u64 = (TOP_MINUTES_MAX as u64 + 1) * 60_000_000_000;
@@ -50,13 +50,6 @@ impl SkipLog {
 pub(super) fn totals_of(plan: &Plan) -> SkipCounts {
     let totals = plan.rules().iter().map(|rule| (rule.id(), rule.skipped_count()));
     totals.filter(|(_, total)| *total > 0).collect()
-}
-
-/// The checks that have brought `rule` its key.
-pub fn keyed_checks(rule: &Rule, counts: &RuleCounts) -> u64 {
-    // An override with `unlimited` or `deny` decides without a key.
-    let needs_key = rule.quota().algorithm().is_some();
-    if needs_key { counts.allowed + counts.denied + counts.shadow_denied } else { 0 }
 }
 
 #[cfg(test)]

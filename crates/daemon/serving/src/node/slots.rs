@@ -8,10 +8,19 @@ use parking_lot::Mutex;
 use wire::forwarded::RawRequest;
 
 use super::Node;
-use super::findings::StreamEnds;
 
 /// The status names at most this many rules, so that a member's report fits in a reply.
 const NAMED_MAX: usize = 8;
+
+/// What Envoy has done with the streams of requests that have a slot. Without
+/// `allow_mode_override` it ends each at once, which frees the slot.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct StreamEnds {
+    /// The streams on which it has sent a response.
+    pub responses: u64,
+    /// Those that it has ended at once, as it also does if the caller hangs up.
+    pub cut_short: u64,
+}
 
 /// What the forwarded requests have done in concurrency limits.
 #[derive(Debug, Default)]
@@ -20,7 +29,7 @@ pub(super) struct GatewaySlots {
     are_taken: AtomicBool,
     /// By the label of a rule. The daemon empties it each second.
     stream_ends: Mutex<SortedMap<String, StreamEnds>>,
-    /// The labels of the enforced rules that do not hold.
+    /// The labels of the rules that do not hold.
     lacking: Mutex<Vec<String>>,
 }
 
@@ -57,7 +66,7 @@ impl Node {
         std::mem::take(&mut *self.gateway_slots.stream_ends.lock())
     }
 
-    /// The labels of the enforced concurrency limits whose recent requests have held no slot.
+    /// The labels of the concurrency limits whose recent requests have held no slot.
     pub fn limits_without_slots(&self) -> Vec<String> {
         self.gateway_slots.lacking.lock().clone()
     }

@@ -15,7 +15,7 @@ pub const TRAFFIC_STEP_S: u64 = 5;
 pub(crate) const TRAFFIC_STEPS_MAX: usize = 180;
 const STEPS_PER_MINUTE: usize = 12;
 /// From this many checks a minute on, a minute without any is no chance.
-pub const BUSY_CHECKS_MIN: u64 = 60;
+const BUSY_CHECKS_MIN: u64 = 60;
 /// Traffic is steady after this many busy minutes in a row. Most load tests end sooner.
 const STEADY_MINUTES: usize = 3;
 /// Fewer checks a minute may be the trials of an operator who looks for the fault.

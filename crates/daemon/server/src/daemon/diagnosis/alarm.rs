@@ -11,8 +11,6 @@ pub(super) struct Alarm {
     wrong_since_ns: Option<u64>,
     symptoms: u64,
     last_symptom_ns: u64,
-    is_due: bool,
-    has_warned: bool,
 }
 
 impl Alarm {
@@ -23,15 +21,39 @@ impl Alarm {
         }
         self.wrong_since_ns = is_wrong.then(|| self.wrong_since_ns.unwrap_or(now_ns));
         let since_ns = self.wrong_since_ns.unwrap_or(now_ns);
-        self.is_due = now_ns.saturating_sub(since_ns) >= PATIENCE_NS;
+        let is_due = now_ns.saturating_sub(since_ns) >= PATIENCE_NS;
         // One burst is no steady fault. A few callers may have hung up before their responses.
         let has_recurred = self.last_symptom_ns.saturating_sub(since_ns) >= PATIENCE_NS / 2;
-        self.is_due && has_recurred && now_ns.saturating_sub(self.last_symptom_ns) < QUIET_NS
+        is_due && has_recurred && now_ns.saturating_sub(self.last_symptom_ns) < QUIET_NS
+    }
+}
+
+/// Checks in a row that show a fault.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Run {
+    pub(super) len: u64,
+    first_ns: u64,
+    last_ns: u64,
+}
+
+impl Run {
+    pub(super) fn add(&mut self, now_ns: u64, checks: u64) {
+        if checks == 0 {
+            return;
+        }
+        if self.len == 0 {
+            self.first_ns = now_ns;
+        }
+        self.len += checks;
+        self.last_ns = now_ns;
     }
 
-    /// Returns `true` once, when the fault has lasted. The log also warns of one that did not recur.
-    pub(super) fn take_warning(&mut self) -> bool {
-        self.is_due && !std::mem::replace(&mut self.has_warned, true)
+    pub(super) fn length_ns(self) -> u64 {
+        self.last_ns - self.first_ns
+    }
+
+    pub(super) fn is_going_on(self, now_ns: u64) -> bool {
+        self.len > 0 && now_ns.saturating_sub(self.last_ns) < QUIET_NS
     }
 }
 

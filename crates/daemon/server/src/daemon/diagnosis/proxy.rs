@@ -47,12 +47,13 @@ impl ProxyAddress {
         if 2 * self.with_added_key.per_minute() < requests {
             limits.extend(&needs.address_as_key);
         }
-        found.add(FindingKind::ProxyAddress, &limits, |limits| {
+        let remedy = "if a proxy of yours stands in front, follow \"Behind a CDN or load balancer\" \
+                      in the manual, and take its networks from your provider, because anyone can \
+                      forge that header";
+        found.add(FindingKind::ProxyAddress, &limits, remedy, |limits| {
             format!(
                 "callers seem to share a proxy's address in {limits}, because most requests \
-                 name another caller in `X-Forwarded-For`; if a proxy of yours stands in front, \
-                 follow \"Behind a CDN or load balancer\" in the manual, and take its networks from \
-                 your provider, because anyone can forge that header"
+                 name another caller in `X-Forwarded-For`"
             )
         });
     }

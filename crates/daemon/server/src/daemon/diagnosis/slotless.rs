@@ -6,7 +6,8 @@ use std::collections::{HashMap, VecDeque};
 
 use limiter::internals::RuleCounts;
 use serving::node::Node;
-use serving::node::findings::{FindingKind, SLOTS_REMEDY, StreamEnds};
+use serving::node::findings::FindingKind;
+use serving::node::slots::StreamEnds;
 
 use super::{CHECKS_MIN, Found, Observation};
 
@@ -15,6 +16,9 @@ const RECENT_NS: u64 = 120_000_000_000;
 const SECONDS_MIN: usize = 10;
 /// Gateways and middleware may merely test a limit in which the application behind them reserves.
 const REQUESTS_PER_SLOT_MAX: u64 = 5;
+const REMEDY: &str = "use the current nginx module, Traefik's plugin or Envoy's `ext_proc` with \
+    `allow_mode_override`; in an application, reserve instead of checking, or give the middleware \
+    the option `outcome`";
 
 #[derive(Default)]
 pub(super) struct Slotless {
@@ -41,15 +45,13 @@ impl Slotless {
             }
             watched.forget_old(seen.now_ns);
             if watched.lacks_slots() {
-                lacking.push(rule);
+                lacking.push(rule.label());
             }
         }
-        let labels = Vec::from_iter(lacking.iter().map(|rule| rule.label()));
-        found.add(FindingKind::NoReservations, &labels, |limits| {
-            format!("most requests in {limits} hold no slot; {SLOTS_REMEDY}")
+        found.add(FindingKind::NoSlots, &lacking, REMEDY, |limits| {
+            format!("concurrency is not limited by {limits}, because most requests hold no slot")
         });
-        lacking.retain(|rule| !seen.plan.limits()[rule.at().limit].is_shadow());
-        node.set_limits_without_slots(lacking.iter().map(|rule| rule.label()));
+        node.set_limits_without_slots(lacking.into_iter());
     }
 }
 

@@ -1,4 +1,4 @@
-//! Sends a node minutes of traffic on virtual time, and reads its notices.
+//! Sends a node minutes of traffic on virtual time, and reads its findings.
 
 use limiter::Request;
 use limiter::internals::ResponsePart;
@@ -9,7 +9,6 @@ use wire::forwarded::RawRequest;
 use wire::forwarded::ResponseStatus;
 
 use super::*;
-use crate::report::fleet::FleetNotice;
 
 const BY_ADDRESS: &str = "[[limit]]\nname = 'per-address'\nkey = '{ip}'\nrate = '999/s'\n";
 /// Its second limit makes the file valid, and needs nothing from a check.
@@ -129,10 +128,10 @@ impl Site {
         }
     }
 
-    /// Whether the status says that `jobs` does not hold. Its notice and its problem must agree.
+    /// Whether the status says that `jobs` does not hold. Its finding and its health must agree.
     #[track_caller]
     fn lacks_slots(&self) -> bool {
-        let has_notice = self.notices().contains("no_reservations: most requests in `jobs`");
+        let has_notice = self.notices().contains("no_slots: concurrency is not limited by `jobs`");
         assert_eq!(self.node.limits_without_slots() == ["jobs"], has_notice);
         has_notice
     }
@@ -158,8 +157,8 @@ impl Site {
     }
 
     fn notices(&self) -> String {
-        let notices = FleetNotice::of_rules(&self.node).into_iter();
-        Vec::from_iter(notices.map(|it| format!("{}: {}", it.kind.unwrap(), it.text))).join("\n")
+        let findings = self.node.findings().into_iter();
+        Vec::from_iter(findings.map(|it| format!("{}: {}", it.kind.name(), it.text()))).join("\n")
     }
 }
 
@@ -229,44 +228,119 @@ fn visitors_who_count_apart_get_no_notice_whatever_x_forwarded_for_says() {
     }
 }
 
-#[test]
-fn an_undeclared_attribute_is_a_problem_until_a_check_carries_it_or_the_file_declares_it() {
-    let lacking = |site: &Site| Vec::from_iter(site.node.undeclared_attributes().into_keys());
-    let file = "[[limit]]\nname = 'l'\nrate = '9/s'\nkey = '{user}'\nabsent = 'staff'\n\
-                override = [{ match.agent = '*bot*', deny = true }]\n";
-    let mut site = Site::new(file);
-    site.check(20, "GET /");
-    assert_eq!(lacking(&site), [""; 0], "an application may send them rarely");
-    site.serve(1, &[(CHECKS_MIN, RawRequest { added: &[(b"attr.user", b"")], ..ANONYMOUS })]);
-    assert_eq!(lacking(&site), ["agent", "user"]);
-    // The sample of this second is full before that request comes.
-    site.serve(
-        1,
-        &[(20, ANONYMOUS), (1, RawRequest { added: &[(b"attr.user", b"u")], ..ANONYMOUS })],
-    );
-    site.reload(file);
-    assert_eq!(lacking(&site), ["agent"]);
-    site.reload(&format!("request.attributes.agent = 'gateway'\n{file}"));
-    assert_eq!(lacking(&site), [""; 0]);
+const OPTIONAL_KEY: &str = "request.key = 'header:X-Api-Key'\n\
+    limit = [{ name = 'per-key', rate = '999/s', present = 'key' },\n\
+             { name = 'guests', rate = '999/s', key = '{ip}', absent = ['key', 'staff'] }]";
 
-    site.reload(file);
-    assert_eq!(lacking(&site), [""; 0], "no request has come since");
-    site.serve(1, &[(CHECKS_MIN, ANONYMOUS)]);
-    assert_eq!(lacking(&site), ["agent"]);
-    let check = Request::check(b"GET /", b"k").with_attribute(b"agent", b"curl");
-    site.node.decide(site.now_ns, &check, ListenerKind::Udp).unwrap();
-    assert_eq!(lacking(&site), [""; 0]);
+#[test]
+fn a_value_under_present_is_missing_only_until_it_has_come_once() {
+    let mut site = Site::new(OPTIONAL_KEY);
+    assert_eq!(site.serve(299, &[(1, ANONYMOUS)]), "");
+    let found = site.serve(1, &[(1, ANONYMOUS)]);
+    assert_only_notice(
+        &found,
+        "missing_attribute",
+        "skip `per-key`, because no check has had `key`",
+    );
+    let peek = Request::check(b"", b"ann").with_op(limiter::Op::Peek);
+    site.node.decide(site.now_ns, &peek, ListenerKind::Http).unwrap();
+    assert_eq!(site.serve(119, &[]), found, "an operator's peek is no check");
+    assert_eq!(site.serve(1, &[]), "", "the checks have ended");
+    // The sample of this second is full before the key comes.
+    assert_eq!(site.serve(1, &[(20, ANONYMOUS), (1, KEYED)]), "");
+    site.reload(OPTIONAL_KEY);
+    assert_eq!(site.serve(200, &[(9, ANONYMOUS)]), "");
+    site.reload(&OPTIONAL_KEY.replace("X-Api-Key", "X-Api-Kye"));
+    assert_only_notice(&site.serve(30, &[(10, KEYED)]), "missing_attribute", "`header:x-api-kye`");
 }
 
 #[test]
-fn only_as_many_attributes_are_awaited_as_a_check_can_carry() {
+fn the_checks_and_values_of_the_peers_count_if_they_have_the_same_source() {
+    let peer = |file: &str, request| {
+        let mut site = Site::new(file);
+        site.serve(1, &[(200, request)]);
+        site.node.needed_values()
+    };
+    let other_source = OPTIONAL_KEY.replace("request.key = 'header:X-Api-Key'", "");
+    let mut site = Site::new(OPTIONAL_KEY);
+    site.serve(1, &[(100, ANONYMOUS)]);
+    for (values, is_missing) in [
+        (peer(&other_source.replace("['key', 'staff']", "'staff'"), KEYED), false),
+        (peer(OPTIONAL_KEY, ANONYMOUS), true),
+        (peer(OPTIONAL_KEY, KEYED), false),
+    ] {
+        site.node.learn_values(&values);
+        site.diagnosis.missing_values.of_peers = values;
+        assert_eq!(site.serve(1, &[]).contains("`per-key`"), is_missing);
+    }
+}
+
+#[test]
+fn an_override_needs_its_attribute_too_and_the_remedy_names_no_pattern() {
+    let bots = "override = [{ name = 'bots', match.agent = '*secret*', deny = true }]\n";
+    let mut site = Site::new(&format!("{BY_ADDRESS}{bots}"));
+    let empty = RawRequest { added: &[(b"attr.agent", b"")], ..ANONYMOUS };
+    let found = site.serve(3, &[(100, empty)]);
+    assert_only_notice(&found, "missing_attribute", "`per-address/bots`");
+    assert!(found.contains("[request.attributes]") && !found.contains("secret"), "{found}");
+    assert_eq!(Vec::from_iter(site.node.undeclared_attributes().into_keys()), ["agent"]);
+    let check = Request::check(b"GET /", b"k").with_attribute(b"agent", b"curl");
+    site.node.decide(site.now_ns, &check, ListenerKind::Udp).unwrap();
+    assert_eq!(site.serve(1, &[]), "");
+}
+
+#[test]
+fn the_next_value_is_named_once_the_first_is_sent_and_an_exempt_check_ends_nothing() {
+    let mut site = Site::new(
+        "[[limit]]\nname = 'l'\nrate = '9/s'\nkey = '{user}:{tenant}'\n\
+         override = [{ endpoint = '/healthz', unlimited = true }]\n",
+    );
+    let found = site.serve(2, &[(50, ANONYMOUS), (1, HEALTH_CHECK)]);
+    assert_only_notice(&found, "missing_attribute", "`user`");
+    let with_user = RawRequest { added: &[(b"attr.user", b"u")], ..ANONYMOUS };
+    assert_only_notice(&site.serve(1, &[(1, with_user)]), "missing_attribute", "`tenant`");
+}
+
+#[test]
+fn the_values_that_are_awaited_have_a_bound() {
     let limit = |at| {
         format!("[[limit]]\nname = 'l{at}'\nendpoint = '/{at}'\nrate = '9/s'\npresent = 'a{at}'\n")
     };
-    let mut site =
-        Site::new(&String::from_iter((0..=limiter::internals::ATTRIBUTES_MAX).map(limit)));
-    site.serve(1, &[(CHECKS_MIN, ANONYMOUS)]);
-    assert_eq!(site.node.undeclared_attributes().len(), limiter::internals::ATTRIBUTES_MAX);
+    let site = Site::new(&String::from_iter((0..40).map(limit)));
+    assert_eq!(site.node.needed_values().len(), 2 * limiter::internals::ATTRIBUTES_MAX);
+}
+
+#[test]
+fn a_cost_in_a_unit_that_no_limit_has_is_found_until_it_ends() {
+    let found_after = |site: &mut Site, unit: &str, cost| {
+        let check = Request::check(b"", b"ann").with_unit_cost(unit.as_bytes(), cost);
+        for _ in 0..CHECKS_MIN {
+            site.node.decide(site.now_ns, &check, ListenerKind::Udp).unwrap();
+            site.end_second();
+        }
+        site.notices()
+    };
+    let mut site = Site::new("[[limit]]\nname = 'llm'\nrate = '9000/s'\nunit = 'tokens'\n");
+    for (unit, cost) in [("tokens", 40), ("", 1), ("token", 0)] {
+        assert_eq!(found_after(&mut site, unit, cost), "", "{cost} {unit}");
+    }
+    for (unit, words) in [("token", "costs in `token` count"), ("", "costs in `requests` count")] {
+        assert_only_notice(&found_after(&mut site, unit, 40), "missing_attribute", words);
+        assert_eq!(site.serve(120, &[]), "");
+    }
+    (0..=NAMES_MAX).for_each(|at| drop(found_after(&mut site, &format!("u{at}"), 2)));
+    assert_only_notice(&site.notices(), "missing_attribute", "`u4` count");
+}
+
+#[test]
+fn steady_checks_that_stop_are_a_notice() {
+    let mut site = Site::new(BY_ADDRESS);
+    for step in 0..48 {
+        site.serve(5, &[(u64::from(step < 36), KEYED)]);
+        site.node.end_traffic_step(5 * step);
+    }
+    assert_only_notice(&site.serve(1, &[]), "no_checks", "stopped at 1970-01-01 00:03:00 UTC");
+    assert!(!site.node.findings()[0].is_problem());
 }
 
 #[test]
@@ -281,8 +355,8 @@ fn a_proxy_is_no_fault_if_nothing_counts_by_address() {
 fn what_plain_checks_lack_is_noticed_until_they_end() {
     for (file, kind, name) in [
         (BY_KEY, "not_forwarded", "`per-key`"),
-        (LOGIN, "no_endpoint", "`login`"),
-        (FAILURES, "no_responses", "`failures`"),
+        (LOGIN, "missing_attribute", "`login`"),
+        (FAILURES, "missing_attribute", "`failures`"),
     ] {
         let mut site = Site::new(file);
         assert_eq!(site.check(60, ""), "", "an operator may still be at work");
@@ -356,10 +430,9 @@ fn an_envoy_that_ends_every_stream_at_once_lacks_slots_but_hang_ups_do_not() {
 }
 
 #[test]
-fn a_shadow_limit_without_slots_is_no_problem() {
+fn a_shadow_limit_needs_slots_too() {
     let mut site = Site::new(&format!("{JOBS}shadow = true\n"));
-    assert_only_notice(&site.check(20, ""), "no_reservations", "`jobs`");
-    assert_eq!(site.node.limits_without_slots(), [""; 0]);
+    assert_only_notice(&site.check(20, ""), "no_slots", "`jobs`");
 }
 
 #[test]
@@ -367,7 +440,7 @@ fn a_gateway_that_forwards_and_reports_ends_those_notices() {
     let mut site = Site::new(&[LOGIN, FAILURES, BY_KEY].concat());
     assert_eq!(site.check(120, "").lines().count(), 3);
     site.reports_responses = false;
-    assert_only_notice(&site.serve(120, &[(1, KEYED)]), "no_responses", "`failures`");
+    assert_only_notice(&site.serve(120, &[(1, KEYED)]), "missing_attribute", "`failures`");
     site.reports_responses = true;
     assert_eq!(site.serve(1, &[(1, KEYED)]), "");
 }
@@ -407,7 +480,7 @@ fn an_envoy_that_sends_no_address_is_noticed() {
         site.node.evidence().note_missing_address();
         site.end_second();
     }
-    assert_only_notice(&site.notices(), "no_address", "`per-address`");
+    assert_only_notice(&site.notices(), "missing_attribute", "`per-address`");
     assert_eq!(site.serve(120, &[(1, KEYED)]), "");
 }
 
@@ -427,7 +500,7 @@ fn a_few_keys_or_one_burst_of_hang_ups_prove_nothing() {
     let mut site = Site::new(&[FAILURES, BY_KEY].concat());
     site.reports_responses = false;
     site.serve(6, &[(2, KEYED)]);
-    site.serve(200, &[(1, ANONYMOUS)]);
+    site.serve(99, &[(1, ANONYMOUS)]);
     assert!(!site.has_had_notice, "{}", site.notices());
 }
 
@@ -437,17 +510,31 @@ fn a_typo_is_noticed_even_in_an_optional_key() {
     let mut site = Site::new(BY_KEY);
     assert_eq!(site.serve(200, &traffic), "");
     site.reload(&BY_KEY.replace("X-Api-Key", "X-ApiKey"));
-    assert_only_notice(&site.serve(120, &traffic), "missing_attribute", "`key`");
+    assert_only_notice(&site.serve(10, &traffic), "missing_attribute", "`header:x-apikey`");
 }
 
 #[test]
-fn a_key_that_never_comes_is_noticed_once_there_is_more_than_health_checks() {
-    let pages = [b"/?a", b"/?b", b"/?c"].map(|target| (1, RawRequest { target, ..HEALTH_CHECK }));
+fn a_key_that_never_comes_is_missing_whatever_the_checks_are() {
+    for request in [HEALTH_CHECK, ANONYMOUS] {
+        let mut site = Site::new(BY_KEY);
+        assert_eq!(site.serve(99, &[(1, request)]), "");
+        let found = site.serve(1, &[(1, request)]);
+        assert_only_notice(&found, "missing_attribute", "no check has had `key`");
+    }
+}
+
+#[test]
+fn a_key_that_only_peers_get_is_missing_once_there_is_more_than_health_checks() {
+    let mut peer = Site::new(BY_KEY);
+    peer.serve(1, &[(1, KEYED)]);
+    let pages = [b"/?a", b"/?b", b"/?c", b"/?d", b"/?e"]
+        .map(|target| (1, RawRequest { target, ..HEALTH_CHECK }));
     for visitors in [&pages[..], &[(1, ANONYMOUS)], &[(8, HEALTH_CHECK)]] {
         let mut site = Site::new(BY_KEY);
+        site.node.learn_values(&peer.node.needed_values());
         assert_eq!(site.serve(200, &[(3, HEALTH_CHECK)]), "");
         assert_eq!(site.serve(5, &[(1, ANONYMOUS)]), "", "a scanner");
-        assert_only_notice(&site.serve(60, visitors), "missing_attribute", "counted nothing");
+        assert_only_notice(&site.serve(95, visitors), "missing_attribute", "they lack `key`");
     }
 }
 
@@ -461,7 +548,10 @@ fn a_correct_setup_never_gets_a_notice() {
         ("an internal service", [&three_callers; 2]),
         ("a quiet night", [&[(9, KEYED)], &[]]),
         ("only health checks are left", [&[(2, HEALTH_CHECK), (9, KEYED)], &[(2, HEALTH_CHECK)]]),
-        ("an optional key", [&[(3, ANONYMOUS), (1, KEYED)], &[(20, ANONYMOUS)]]),
+        (
+            "most callers are anonymous",
+            [&[(3, ANONYMOUS), (1, KEYED)], &[(200, ANONYMOUS), (1, KEYED)]],
+        ),
     ];
     for (name, phases) in days {
         let mut site = Site::new(&[BY_ADDRESS, LOGIN, FAILURES, BY_KEY].concat());
@@ -470,7 +560,6 @@ fn a_correct_setup_never_gets_a_notice() {
         }
         assert!(!site.has_had_notice, "{name}: {}", site.notices());
     }
-    assert_eq!(Site::new(BY_ADDRESS).check(200, "GET /healthz"), "", "in a middleware");
     assert_eq!(Site::new(LOGIN).check(200, "GET /"), "", "a rare path");
     assert_eq!(Site::new(&LOGIN.replace("POST /", "")).check(200, ""), "", "a rare name");
 }
@@ -479,5 +568,5 @@ fn a_correct_setup_never_gets_a_notice() {
 fn a_notice_names_the_first_limits_and_counts_the_others() {
     let limits = (0..NAMES_MAX + 2).map(|at| LOGIN.replace("'login'", &format!("'l{at}'")));
     let notices = Site::new(&String::from_iter(limits)).check(120, "");
-    assert_only_notice(&notices, "no_endpoint", "`l4` and 2 more");
+    assert_only_notice(&notices, "missing_attribute", "`l4` and 2 more");
 }

@@ -5,7 +5,6 @@
 
 use std::collections::HashMap;
 
-use config::display::escaped;
 use limiter::internals::CountedEvent;
 use serving::node::counters::GatewayCounts;
 use serving::node::findings::FindingKind;
@@ -52,22 +51,15 @@ impl Unforwarded {
         let GatewayCounts { forwarded, unforwarded, .. } = seen.gateways;
         let is_unused =
             seen.settings.needs_forwarded_requests() && forwarded == 0 && unforwarded >= CHECKS_MIN;
-        let is_on = self.settings.poll(seen.now_ns, is_unused, unforwarded);
-        if self.settings.take_warning() {
-            found.warnings.push(format!(
-                "`[request]` and `status` have had no effect on this node: none of its \
-                 {unforwarded} checks was a forwarded request; switch the gateway to a recipe that \
-                 forwards requests"
-            ));
-        }
-        if !is_on {
+        if !self.settings.poll(seen.now_ns, is_unused, unforwarded) {
             return;
         }
-        found.add(FindingKind::NotForwarded, &seen.settings.needs.forwarding, |limits| {
+        let remedy = "use a gateway's current recipe or current middleware, or let the client send \
+                      those values and remove the settings";
+        found.add(FindingKind::NotForwarded, &seen.settings.needs.forwarding, remedy, |limits| {
             format!(
                 "`[request]` and `status` do nothing for {limits}, because no check is a forwarded \
-                 request; use a gateway's current recipe or current middleware, or let the client send \
-                 those values and remove the settings"
+                 request"
             )
         });
     }
@@ -77,11 +69,9 @@ impl Unforwarded {
         if !self.endpoints.poll(seen.now_ns, !seen.has_endpoints && checks >= CHECKS_MIN, checks) {
             return;
         }
-        found.add(FindingKind::NoEndpoint, &seen.settings.needs.path, |limits| {
-            format!(
-                "the paths in {limits} match nothing, because no check has an endpoint; send the \
-                 method and the path, or use a gateway's current recipe"
-            )
+        let remedy = "send the method and the path, or use a gateway's current recipe";
+        found.add(FindingKind::MissingAttribute, &seen.settings.needs.path, remedy, |limits| {
+            format!("the paths in {limits} match nothing, because no check has an endpoint")
         });
     }
 
@@ -92,10 +82,10 @@ impl Unforwarded {
             return;
         }
         let limits = Vec::from_iter(seen.plan.limits().iter().map(|it| it.name()));
-        found.add(FindingKind::NoAddress, &limits, |limits| {
+        let remedy = "give its filter `request_attributes: [source.address]`";
+        found.add(FindingKind::MissingAttribute, &limits, remedy, |limits| {
             format!(
-                "Envoy's requests do not reach {limits}, because they lack the caller's address; \
-                 give its filter `request_attributes: [source.address]`"
+                "Envoy's requests do not reach {limits}, because they lack the caller's address"
             )
         });
     }
@@ -107,11 +97,10 @@ impl Unforwarded {
             return;
         }
         let limits = Vec::from_iter(seen.plan.limits().iter().map(|it| it.name()));
-        found.add(FindingKind::NotEnforced, &limits, |limits| {
-            format!(
-                "Envoy's requests pass despite {limits}, because it ignores the node's answers; \
-                 remove `observability_mode` from its filter, and try limits with `shadow` instead"
-            )
+        let remedy =
+            "remove `observability_mode` from its filter, and try limits with `shadow` instead";
+        found.add(FindingKind::NotEnforced, &limits, remedy, |limits| {
+            format!("Envoy's requests pass despite {limits}, because it ignores the node's answers")
         });
     }
 
@@ -121,21 +110,17 @@ impl Unforwarded {
             self.answered = seen.gateways;
         }
         let unanswered = seen.gateways.reports_wanted - self.answered.reports_wanted;
-        let is_on = self.reports.poll(seen.now_ns, unanswered >= CHECKS_MIN, unanswered);
-        if self.reports.take_warning() {
-            found.warnings.push(format!(
-                "limits with `count` miss responses on this node: the gateway has reported none of \
-                 the last {unanswered}; {REMEDY}"
-            ));
-        }
-        if !is_on {
+        if !self.reports.poll(seen.now_ns, unanswered >= CHECKS_MIN, unanswered) {
             return;
         }
-        found.add(FindingKind::NoResponses, &seen.settings.needs.responses, |limits| {
-            format!(
-                "nothing counts in {limits}, because the gateway reports no responses; {REMEDY}"
-            )
-        });
+        found.add(
+            FindingKind::MissingAttribute,
+            &seen.settings.needs.responses,
+            REMEDY,
+            |limits| {
+                format!("nothing counts in {limits}, because the gateway reports no responses")
+            },
+        );
     }
 
     /// Finds each rule that counts responses, and admits checks that can have no report.
@@ -161,19 +146,9 @@ impl Unforwarded {
             if watched.alarm.poll(seen.now_ns, is_wrong, watched.missed_max) {
                 limits.push(rule.label());
             }
-            if watched.alarm.take_warning() {
-                found.warnings.push(format!(
-                    "the limit `{}` misses responses on this node: {missed} of its checks were not \
-                     forwarded requests; {REMEDY}",
-                    escaped(rule.label())
-                ));
-            }
         }
-        found.add(FindingKind::NoResponses, &limits, |limits| {
-            format!(
-                "responses go uncounted in {limits}, because their checks are not forwarded \
-                 requests; {REMEDY}"
-            )
+        found.add(FindingKind::MissingAttribute, &limits, REMEDY, |limits| {
+            format!("responses go uncounted in {limits}, because their checks are not forwarded")
         });
     }
 }
@@ -188,9 +163,9 @@ mod tests {
     use super::super::alarm::PATIENCE_NS;
     use super::*;
 
-    /// The warnings after `minutes`, each with the rule's checks, the forwarded requests, the other
+    /// The problems after `minutes`, each with the rule's checks, the forwarded requests, the other
     /// checks, the reports wanted and those received.
-    fn warnings(minutes: &[[u64; 5]]) -> Vec<String> {
+    fn problems(minutes: &[[u64; 5]]) -> Vec<String> {
         let file = b"limit = [{ name = 'a', rate = '5/h', status = 403, count = { status = 401 } },
                               { name = 'b', rate = '5/h', count = { refusals = 'a' } }]";
         let host = config::HostContext { name: "a".into(), environment: Default::default() };
@@ -209,39 +184,41 @@ mod tests {
                 gateways: GatewayCounts { forwarded, unforwarded, reports_wanted, reported },
                 sample: Default::default(),
                 has_endpoints: true,
+                values: &[],
             };
+            found = Found::default();
             watch.poll(&seen, &mut found);
         }
-        found.warnings
+        found.findings.into_iter().map(|it| it.problem).collect()
     }
 
     const HEALTHY: [u64; 5] = [50, 900, 0, 50, 50];
     const OLD_RECIPE: [u64; 5] = [50, 0, 50, 0, 0];
 
     #[test]
-    fn a_site_without_failures_gets_no_warning() {
+    fn a_site_without_failures_gets_no_finding() {
         let no_logins = [50, 50, 0, 0, 0];
         let repeated_cookies = [150, 50, 0, 50, 50];
         let beside_an_application = [50, 50, 900, 50, 50];
         let trials = [2, 0, 2, 0, 0];
         for minute in [HEALTHY, no_logins, repeated_cookies, beside_an_application, trials] {
-            assert_eq!(warnings(&[minute; 4]), [""; 0], "{minute:?}");
+            assert_eq!(problems(&[minute; 4]), [""; 0], "{minute:?}");
         }
-        assert_eq!(warnings(&[[50, 50, 0, 50, 0], [0, 0, 0, 0, 50], [0; 5]]), [""; 0]);
+        assert_eq!(problems(&[[50, 50, 0, 50, 0], [0, 0, 0, 0, 50], [0; 5]]), [""; 0]);
     }
 
     #[test]
-    fn warns_once_of_an_old_recipe_even_after_a_rollback() {
-        let [settings, rule] = warnings(&[OLD_RECIPE; 4]).try_into().unwrap();
+    fn finds_an_old_recipe_even_after_a_rollback() {
+        let [settings, rule] = problems(&[OLD_RECIPE; 4]).try_into().unwrap();
         assert!(settings.starts_with("`[request]` and `status`"), "{settings}");
-        assert!(rule.starts_with("the limit `a` misses responses"), "{rule}");
-        assert_eq!(warnings(&[HEALTHY, OLD_RECIPE, OLD_RECIPE]), [rule]);
+        assert!(rule.starts_with("responses go uncounted in `a`"), "{rule}");
+        assert_eq!(problems(&[HEALTHY, OLD_RECIPE, OLD_RECIPE]), [rule]);
     }
 
     #[test]
-    fn warns_once_when_reports_stop() {
+    fn finds_that_reports_stop() {
         let silent = [50, 50, 0, 50, 0];
-        let [warning] = warnings(&[HEALTHY, silent, silent, silent]).try_into().unwrap();
-        assert!(warning.contains("none of the last 100"), "{warning}");
+        let [problem] = problems(&[HEALTHY, silent, silent, silent]).try_into().unwrap();
+        assert!(problem.contains("the gateway reports no responses"), "{problem}");
     }
 }

@@ -38,11 +38,9 @@ impl UnknownPlans {
                 self.logged = Some((seen.now_ns, name));
             }
         }
-        found.add(FindingKind::UnknownPlan, &limits, |limits| {
-            format!(
-                "checks name a plan that {limits} lacks, and get the limit's own quota; the node's \
-                 log has the name; add a `[[limit.plan]]`, or correct the caller"
-            )
+        let remedy = "the node's log has the name; add a `[[limit.plan]]`, or correct the caller";
+        found.add(FindingKind::UnknownPlan, &limits, remedy, |limits| {
+            format!("checks name a plan that {limits} lacks, and get the limit's own quota")
         });
     }
 }

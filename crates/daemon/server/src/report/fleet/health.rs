@@ -2,6 +2,7 @@
 
 use cluster::PeerState;
 use compact::{SortedMap, SortedSet};
+use config::opt_outs::opt_outs_digest;
 use serde::{Deserialize, Serialize};
 use serving::host::clock;
 use serving::node::Node;
@@ -35,7 +36,10 @@ pub struct Health {
     pub uptime_ms: u64,
     /// A digest of its limits, which only members of one cluster can compare.
     pub limits_digest: String,
-    /// The same for `[allow]` and `[ban]`.
+    /// A digest of the settings that switch off a default, such as `overdraft = 0`. Only members of
+    /// one version can compare it.
+    pub opt_outs_digest: String,
+    /// Like `limits_digest`, for `[allow]` and `[ban]`.
     pub lists_digest: String,
     /// A digest of `[request]`, `status`, `paths` and `[[envoy]]`, which only members of one
     /// version can compare.
@@ -186,6 +190,7 @@ impl Health {
             readiness: node.readiness().as_str().to_owned(),
             uptime_ms: node.uptime_ns() / 1_000_000,
             limits_digest: format!("{:016x}", digests.limits),
+            opt_outs_digest: opt_outs_digest(&plan),
             lists_digest: format!("{:016x}", digests.lists),
             gateways_digest: format!("{:016x}", node.settings().gateways_digest()),
             voters: node

@@ -3,8 +3,8 @@
 //! Members exchange them only while their digests differ.
 
 use compact::{SortedMap, SortedSet};
+use config::opt_outs::{is_fitted, opt_outs_digest};
 use limiter::Plan;
-use limiter::internals::Rule;
 use serde::{Deserialize, Serialize};
 use serving::node::Node;
 use serving::node::access::Audience;
@@ -35,6 +35,7 @@ type Settings = SortedMap<String, String>;
 #[serde(default)]
 pub(in crate::report) struct LimitValues {
     pub(super) digest: String,
+    pub(super) opt_outs_digest: String,
     /// The settings by the label of their rule. The empty label has those at the top of the file.
     rules: SortedMap<String, Settings>,
     /// Whether all rules have fitted in [`TEXT_BYTES_MAX`].
@@ -51,12 +52,18 @@ impl LimitValues {
         members: &[FleetMember],
         audience: Audience,
     ) -> Vec<Self> {
-        let unless = digest_of(node);
-        let mut reports = members.iter().filter_map(|it| it.health.as_ref());
-        if reports.all(|it| it.limits_digest == unless) {
+        let mut digests = SortedSet::new();
+        for health in members.iter().filter_map(|it| it.health.as_ref()) {
+            digests.insert((&health.limits_digest, &health.opt_outs_digest));
+        }
+        if digests.len() < 2 {
             return Vec::new();
         }
         let own = Self::of(node, None).await;
+        // A peer with this node's digest stays silent, which it must not if its opt-outs may differ.
+        let own_digest = digest_of(node);
+        let variants = digests.iter().filter(|(limits, _)| **limits == own_digest).count();
+        let unless = if variants > 1 { String::new() } else { own_digest };
         let replies = ask::<Self>(node, &Query::Limits { unless }).await;
         let all = replies.into_iter().filter_map(|(_, reply)| reply.ok()).chain(own);
         all.map(|it| Self { is_for_operator: audience == Audience::Operator, ..it }).collect()
@@ -72,17 +79,27 @@ impl LimitValues {
 
     fn from_plan(plan: &Plan, digest: String) -> Self {
         // The text has one table for each of these rules, in their order.
-        let mut labels = plan.rules().iter().filter(|it| !it.is_carried()).map(Rule::label);
+        let mut written = plan.rules().iter().filter(|it| !it.is_carried());
+        let head = Self { digest, opt_outs_digest: opt_outs_digest(plan), ..Self::default() };
         let mut rules = SortedMap::from([(String::new(), Settings::new())]);
         let mut label = "";
         let mut bytes = 0;
         for line in config::write_limits(plan).lines() {
             if line.starts_with("[[") {
                 if bytes >= TEXT_BYTES_MAX {
-                    return Self { digest, rules, is_complete: false, is_for_operator: false };
+                    return Self { rules, ..head };
                 }
-                label = labels.next().expect("each table has a rule");
+                let rule = written.next().expect("each table has a rule");
+                label = rule.label();
                 bytes += label.len();
+                // The text may say this with `fit_limits`, or replace it with another value.
+                if rule.at().override_index.is_none() && !is_fitted(&plan.limits()[rule.at().limit])
+                {
+                    rules
+                        .entry(label.to_owned())
+                        .or_default()
+                        .insert("overdraft".into(), "0".into());
+                }
             } else if let Some((name, value)) = line.split_once(" = ")
                 && COMPARED_SETTINGS.split(' ').any(|it| it == name)
             {
@@ -94,7 +111,7 @@ impl LimitValues {
                 rules.entry(label.to_owned()).or_default().insert(name.into(), value);
             }
         }
-        Self { digest, rules, is_complete: true, is_for_operator: false }
+        Self { rules, is_complete: true, ..head }
     }
 
     /// Says how these limits differ from the `usual` ones, if the known settings show it.
@@ -133,9 +150,11 @@ fn describe_settings(
         if !is_for_operator && PRIVATE_SETTINGS.contains(&name.as_str()) {
             return format!("{rule} differs in `{name}`");
         }
-        let own = own.map_or_else(|| format!("no `{name}`"), |it| format!("`{name} = {it}`"));
-        let instead = usual.map(|it| format!(" instead of `{it}`")).unwrap_or_default();
-        format!("{rule} has {own}{instead}")
+        match (own, usual) {
+            (Some(own), Some(usual)) => format!("{rule} has `{name} = {own}` instead of `{usual}`"),
+            (Some(own), None) => format!("{rule} has `{name} = {own}`"),
+            (None, usual) => format!("{rule} lacks `{name} = {}`", usual.expect("they differ")),
+        }
     });
     described.collect()
 }
@@ -172,8 +191,37 @@ mod tests {
                       { name = 'a', rate = '1/s', burst = 9, shadow = true }]",
         );
         let want = "the file has `unmatched = \"deny\"`, `a` has `rate = \"2/1s\"` instead of \
-                    `\"1/1s\"`, `a` has no `shadow` instead of `true`, `b` is extra, `c` is missing";
+                    `\"1/1s\"`, `a` lacks `shadow = true`, `b` is extra, `c` is missing";
         assert_eq!(own.describe_against(&usual).as_deref(), Some(want));
+    }
+
+    #[test]
+    fn names_a_setting_that_switches_a_default_off() {
+        let file = |top: &str, settings: &str| {
+            values(&format!(
+                "{top}\n[cluster]\nname = 'c'\nlisten = '0.0.0.0:1'\npeers = ['a:1', 'b:1', 'c:1']\n\
+                 tls = {{ ca = 'a', cert = 'b', key = 'c' }}\n\
+                 [[limit]]\nname = 'a'\nrate = '100/min'\n{settings}"
+            ))
+        };
+        let plain = file("", "");
+        for (top, settings, want) in [
+            ("", "overdraft = 0", "overdraft = 0"),
+            ("fit_limits = false", "", "overdraft = 0"),
+            ("", "when_late = 'deny'", "when_late = \"deny\""),
+            ("", "evict = false", "evict = false"),
+        ] {
+            let strict = file(top, settings);
+            assert_ne!(plain.opt_outs_digest, strict.opt_outs_digest, "{top}{settings}");
+            assert_eq!(plain.describe_against(&strict), Some(format!("`a` lacks `{want}`")));
+        }
+        let with_override = |settings| {
+            file("", &format!("override = [{{ keys = 'k', rate = '500/min'{settings} }}]"))
+        };
+        assert_ne!(
+            with_override("").opt_outs_digest,
+            with_override(", overdraft = 0").opt_outs_digest
+        );
     }
 
     #[test]

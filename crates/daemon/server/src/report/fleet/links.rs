@@ -120,10 +120,14 @@ fn lower_median<T: Copy + Ord>(values: impl Iterator<Item = T>) -> Option<T> {
 mod tests {
     use super::*;
     use crate::report::fleet::MemberState;
-    use crate::report::fleet::attention::find;
+    use crate::report::fleet::attention::Fleet;
     use crate::report::query::NoReport;
 
     const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
+
+    fn find(members: &[FleetMember]) -> Vec<serving::node::findings::Finding> {
+        Fleet { own_name: "a", members, ..Fleet::default() }.find()
+    }
 
     /// Each row has what one member measures for every member, both as a percentage and as
     /// milliseconds. An empty row is an idle member.
@@ -152,8 +156,7 @@ mod tests {
     }
 
     fn named(kind: &str, members: &[FleetMember]) -> String {
-        let found =
-            find("a", (None, None), members, &[], 0).into_iter().filter(|it| it.kind == kind);
+        let found = find(members).into_iter().filter(|it| it.kind.name() == kind);
         found.flat_map(|it| it.subjects).collect()
     }
 
@@ -210,8 +213,8 @@ mod tests {
             members[1..].iter_mut().for_each(|it| health(it).links.truncate(1));
             health(&mut members[1]).unreached = vec!["c".into()];
             change(&mut members);
-            let found = find("a", (None, None), &members, &[], 0);
-            let gap = found.iter().find(|it| it.kind == "partition").expect("a gap");
+            let found = find(&members);
+            let gap = found.iter().find(|it| it.kind.name() == "partition").expect("a gap");
             assert!(gap.remedy.contains(want), "{want}: {gap}");
         }
     }

@@ -10,7 +10,6 @@ mod limits;
 mod links;
 mod share_denials;
 mod skips;
-mod stops;
 
 use compact::{CompactSort, SortedMap};
 use limiter::internals::TOP_MINUTES_MAX;
@@ -18,11 +17,10 @@ use serde::{Deserialize, Serialize};
 use serving::host::clock;
 use serving::node::Node;
 use serving::node::access::Audience;
-use serving::node::findings::Finding;
+use serving::node::findings::{Finding, as_notices};
 use serving::node::member_report::MemberReport;
 use serving::node::traffic::{FleetStep, TRAFFIC_STEP_S, TrafficMinute, TrafficStep};
 
-use self::attention::Attention;
 pub use self::health::{Health, LargestLimit, LinkHealth, StorageHealth};
 pub(super) use self::limit_values::LimitValues;
 pub use self::limits::FleetLimit;
@@ -44,9 +42,10 @@ pub struct FleetJson {
     /// Whether it accepts an admin token.
     pub has_admin_token: bool,
     /// What needs attention, the most urgent first.
-    pub attention: Vec<Attention>,
+    pub attention: Vec<Finding>,
     /// What may be intended, and so needs no attention.
-    pub notices: Vec<FleetNotice>,
+    #[serde(with = "as_notices")]
+    pub notices: Vec<Finding>,
     /// The members and the recently forgotten ones, sorted by name.
     pub members: Vec<FleetMember>,
     /// The entries of its `peers` that lead to a host without a link.
@@ -72,35 +71,6 @@ pub struct FleetJson {
     pub step_s: u64,
     /// The recent checks of the members that report, or did so to an earlier request, oldest first.
     pub traffic: Vec<FleetStep>,
-}
-
-/// Something that may be intended, such as an open listener or a host without checks.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FleetNotice {
-    /// Why a limit cannot work: `no_checks`, or a [`FindingKind`](serving::node::findings::FindingKind).
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub kind: Option<String>,
-    /// The members that it concerns.
-    pub subjects: Vec<String>,
-    /// What happens, and which setting changes it.
-    pub text: String,
-}
-
-impl FleetNotice {
-    /// The notices about rules that cannot work, as far as `node` can tell without its peers.
-    pub(crate) fn of_rules(node: &Node) -> Vec<Self> {
-        let skips = LimitSkips::of(node, node.clock().now_ns());
-        [Self::of_findings(node), skips::notices(skips.iter().map(|it| (node.name(), it)))].concat()
-    }
-
-    fn of_findings(node: &Node) -> Vec<Self> {
-        let to_notice = |Finding { kind, text }| Self {
-            kind: Some(kind.as_str().to_owned()),
-            subjects: vec![node.name().to_owned()],
-            text,
-        };
-        node.findings().into_iter().map(to_notice).collect()
-    }
 }
 
 /// One member of the fleet.
@@ -141,16 +111,19 @@ pub(super) struct MemberReply {
     /// The totals of its heavy hitters, without keys.
     recent: TopJson,
     traffic: Vec<TrafficStep>,
-    /// Seconds since its steady traffic ended.
-    stopped_for_s: Option<u64>,
     skips: Vec<LimitSkips>,
-    findings: Vec<FleetNotice>,
+    /// The problems that it finds in its own checks.
+    #[serde(default)]
+    problems: Vec<Finding>,
+    /// The notices that it finds in them.
+    #[serde(rename = "findings", with = "as_notices")]
+    notices: Vec<Finding>,
 }
 
 impl MemberReply {
     pub(super) fn of(node: &Node, member: Option<&MemberReport>) -> Self {
         let now_ns = node.clock().now_ns();
-        let unix_s = clock::unix_ms() / 1_000;
+        let (problems, notices) = node.findings().into_iter().partition(Finding::is_problem);
         let recent = node.limiter().top(now_ns, TOP_MINUTES_MAX, 0);
         let mut health = Health::of(node, member);
         for error in [&mut health.reload_error, &mut health.restart_error].into_iter().flatten() {
@@ -163,9 +136,9 @@ impl MemberReply {
                 ..TopJson::from_top(&recent, RankedBy::Checks)
             },
             traffic: node.traffic(),
-            stopped_for_s: node.traffic_stopped_s().map(|at_s| unix_s.saturating_sub(at_s)),
             skips: LimitSkips::of(node, now_ns.saturating_sub(recent.window_ns)),
-            findings: FleetNotice::of_findings(node),
+            problems,
+            notices,
         }
     }
 }
@@ -199,22 +172,25 @@ impl FleetJson {
             member.as_ref().map(|it| node.members_seen_ago_ms(&it.status)).unwrap_or_default();
         let steps = named().map(|(name, it)| (name, &it.traffic[..]));
         let traffic = node.fleet_traffic().add_up(steps, &seen, at_ms / 1_000);
-        let left = cluster.as_ref().map(|it| it.left_members.clone()).unwrap_or_default();
+        let own_findings = reports().flat_map(|it| it.problems.iter().chain(&it.notices));
+        let fleet = attention::Fleet {
+            own_name: node.name(),
+            cluster: cluster.as_ref(),
+            exact: exact.as_ref(),
+            members: &members,
+            limits: &values,
+            own_findings: own_findings.cloned().collect(),
+            unix_s: clock::unix_s(),
+        };
+        let (attention, notices) = fleet.find().into_iter().partition(Finding::is_problem);
         Self {
             node: node.name().to_owned(),
             at_ms,
             has_admin_token: node.has_admin_token(),
-            attention: attention::find(
-                node.name(),
-                (cluster.as_ref(), exact.as_ref()),
-                &members,
-                &values,
-                clock::unix_s(),
-            ),
+            attention,
             exact,
-            notices: [find_unlimited(&replies), notices_of_left(&left), merge_notices(&members)]
-                .concat(),
-            left,
+            notices,
+            left: cluster.as_ref().map(|it| it.left_members.clone()).unwrap_or_default(),
             lacking,
             partial,
             members,
@@ -261,48 +237,4 @@ fn list_members(
     all.compact_sort_by(|a, b| a.name.cmp(&b.name));
     all.dedup_by(|a, b| a.name == b.name);
     all
-}
-
-/// Finds the limits that cannot work, and the hosts whose requests may pass unlimited.
-fn find_unlimited(replies: &[(String, Result<MemberReply, NoReport>)]) -> Vec<FleetNotice> {
-    let reports: SortedMap<_, _> =
-        replies.iter().filter_map(|(name, it)| Some((name.as_str(), it.as_ref().ok()?))).collect();
-    let skips = reports.iter().flat_map(|(name, it)| it.skips.iter().map(|it| (*name, it)));
-    let stops = reports.iter().filter_map(|(name, it)| Some((*name, it.stopped_for_s?)));
-    let checks = reports.values().map(|it| TrafficMinute::of(&it.traffic, 0).checks);
-    let stops = stops::notices(stops, checks.fold(0, u64::saturating_add));
-    [merge_findings(&reports), skips::notices(skips), stops].concat()
-}
-
-fn merge_findings(reports: &SortedMap<&str, &MemberReply>) -> Vec<FleetNotice> {
-    let mut by_text = SortedMap::<_, Vec<_>>::new();
-    for (name, report) in reports {
-        for FleetNotice { kind, text, .. } in report.findings.iter().cloned() {
-            by_text.entry((kind, text)).or_default().push((*name).to_owned());
-        }
-    }
-    by_text
-        .into_iter()
-        .map(|((kind, text), subjects)| FleetNotice { kind, subjects, text })
-        .collect()
-}
-
-/// A planned restart must need no attention, and a host that `peers` no longer lists is no news.
-fn notices_of_left(left: &[LeftJson]) -> Vec<FleetNotice> {
-    let to_notice = |it: &LeftJson| FleetNotice {
-        kind: None,
-        subjects: vec![it.name.clone()],
-        text: format!("{it}; start it again, or remove it from `peers` if it is gone for good"),
-    };
-    left.iter().filter(|it| it.listed).map(to_notice).collect()
-}
-
-fn merge_notices(members: &[FleetMember]) -> Vec<FleetNotice> {
-    let mut by_text = SortedMap::<_, Vec<_>>::new();
-    for FleetMember { name, health, .. } in members {
-        for text in health.iter().flat_map(|it| &it.notices) {
-            by_text.entry(text.clone()).or_default().push(name.clone());
-        }
-    }
-    by_text.into_iter().map(|(text, subjects)| FleetNotice { kind: None, subjects, text }).collect()
 }

@@ -14,6 +14,7 @@ mod storage;
 
 use std::sync::Arc;
 
+use config::opt_outs::opt_outs_digest;
 use limiter::internals::{Counts, RuleCounts};
 use limiter::{Plan, Usage};
 use prometheus_client::collector::Collector;
@@ -152,12 +153,13 @@ fn encode_reloads(encoder: &mut DescriptorEncoder<'_>, node: &Node) -> Encoded {
         "1 if the last reload kept the previous token or certificate",
         u64::from(!state.not_renewed.is_empty()),
     )?;
-    let hash = format!("{:016x}", node.limiter().plan().fingerprint());
+    let plan = node.limiter().plan();
+    let hash = format!("{:016x}", plan.fingerprint());
     gauge_family(
         encoder,
         "rlnode_config_info",
         "Hash of the active limits, equal on nodes with the same limits",
-        [([("hash", hash.as_str())], 1)],
+        [([("hash", hash.as_str()), ("opt_outs", &opt_outs_digest(&plan))], 1)],
     )?;
     gauge(
         encoder,
@@ -632,7 +634,8 @@ mod tests {
                 let row = row.unwrap_or_else(|| panic!("{metric} has no row"));
                 assert!(row.contains(&format!("`{label}`")), "{metric} has the label {label}");
                 let is_of_the_file =
-                    ["limit", "node", "peer", "voter", "version", "hash"].contains(&label);
+                    ["limit", "node", "peer", "voter", "version", "hash", "opt_outs"]
+                        .contains(&label);
                 let word = format!("`{}`", value.trim_matches('"'));
                 assert!(is_of_the_file || MANUAL.contains(&word), "{label} may be {word}");
             }

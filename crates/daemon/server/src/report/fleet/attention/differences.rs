@@ -2,42 +2,51 @@
 
 use compact::SortedSet;
 
-use super::{Findings, Kind, Severity};
+use super::{Findings, Kind};
 use crate::report::fleet::{FleetMember, LimitValues};
 
-const VERSION: Kind = (Severity::Warning, "version");
-const LIMITS: Kind = (Severity::Critical, "limits");
-const LISTS: Kind = (Severity::Critical, "lists");
-const GATEWAYS: Kind = (Severity::Critical, "gateways");
-const VOTERS: Kind = (Severity::Critical, "voters");
-const CUSTOMERS: Kind = (Severity::Critical, "customers");
-
 impl Findings {
-    pub(super) fn of_differences(&mut self, members: &[FleetMember], limits: &[LimitValues]) {
+    pub(super) fn of_differences<'m>(
+        &mut self,
+        members: &'m [FleetMember],
+        limits: &[LimitValues],
+    ) {
         let version = |it: &FleetMember| Some(it.health.as_ref()?.version.clone());
         let other_versions = outliers(members, version);
         for (name, [own, _], usual) in &other_versions {
             let problem = format!("runs another version ({own}) than {usual}");
-            self.add(VERSION, name, problem, "finish the upgrade, one node at a time");
+            self.add(Kind::Version, name, problem, "finish the upgrade, one node at a time");
         }
         let remedy = "give all nodes the same file; each reloads it by itself";
-        let digests = outliers(members, |it| Some(&it.health.as_ref()?.limits_digest));
-        for (name, digests, usual) in digests {
-            let [own, other] = digests.map(|digest| limits.iter().find(|it| it.digest == *digest));
+        let digests = |member: &'m FleetMember| {
+            let health = member.health.as_ref()?;
+            let opt_outs = other_versions.is_empty().then_some(&health.opt_outs_digest);
+            Some((&health.limits_digest, opt_outs))
+        };
+        for (name, digests, usual) in outliers(members, digests) {
+            let [own, other] = digests.map(|(digest, opt_outs)| {
+                let mut alike = limits.iter().filter(|it| it.digest == *digest);
+                alike.find(|it| opt_outs.is_none_or(|opt_outs| it.opt_outs_digest == *opt_outs))
+            });
             let values = own.zip(other).and_then(|(own, other)| own.describe_against(other));
             let values = values.as_deref().unwrap_or("compare their `GET /v1/limits`");
-            self.add(LIMITS, name, format!("has other limits than {usual}: {values}"), remedy);
+            self.add(
+                Kind::Limits,
+                name,
+                format!("has other limits than {usual}: {values}"),
+                remedy,
+            );
         }
         for (name, _, usual) in outliers(members, |it| Some(&it.health.as_ref()?.lists_digest)) {
             self.add(
-                LISTS,
+                Kind::Lists,
                 name,
                 format!("has other `[allow]` or `[ban]` lists than {usual}"),
                 remedy,
             );
         }
         for (name, _, usual) in outliers(members, |it| Some(&it.health.as_ref()?.voters)) {
-            self.add(VOTERS, name, format!("has other `voters` than {usual}"), remedy);
+            self.add(Kind::Voters, name, format!("has other `voters` than {usual}"), remedy);
         }
         let gateways = |it: &FleetMember| {
             let is_comparable = other_versions.iter().all(|(name, ..)| *name != it.name);
@@ -45,7 +54,7 @@ impl Findings {
         };
         for (name, _, usual) in outliers(members, gateways) {
             self.add(
-                GATEWAYS,
+                Kind::Gateways,
                 name,
                 format!(
                     "has other `[request]`, `paths`, `[[envoy]]` or `status` settings than {usual}"
@@ -63,7 +72,12 @@ impl Findings {
         };
         for (name, _, usual) in outliers(members, tables) {
             let remedy = "give all nodes the same table and plans; each reloads them by itself";
-            self.add(CUSTOMERS, name, format!("has other customers or plans than {usual}"), remedy);
+            self.add(
+                Kind::Customers,
+                name,
+                format!("has other customers or plans than {usual}"),
+                remedy,
+            );
         }
     }
 }

@@ -6,17 +6,13 @@ mod overload;
 mod sampling;
 mod voters;
 
-use std::fmt;
-
 use compact::CompactSort;
 use config::display;
 use member::tls::Expiry;
-use serde::{Deserialize, Serialize};
 use serving::host::certificate::expiry_state;
-use serving::node::findings::{SLOTS_REMEDY, describe_undeclared};
+use serving::node::findings::{Finding, FindingKind as Kind, Severity};
 use serving::node::overload::Overload;
 
-use self::network::{ABSENT, FORGOTTEN, MISSING};
 use super::links::Links;
 use super::{FleetMember, Health, LimitValues};
 use crate::report::cluster_status::ClusterStatusJson;
@@ -28,166 +24,128 @@ use crate::report::saturation;
 const STORAGE_BEHIND_MS: u64 = 30_000;
 const MEMORY_PERCENT_MAX: u64 = 80;
 
-/// One problem of some members.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Attention {
-    /// How urgent it is.
-    pub severity: Severity,
-    /// The kind of problem, in one word for programs.
-    pub kind: String,
-    /// The members, or the entry of `peers`, that it concerns.
-    pub subjects: Vec<String>,
-    /// What is wrong with them.
-    pub problem: String,
-    /// What to do.
-    pub remedy: String,
-}
+const RENEW: &str = "renew it with `rlnode cert renew`, and install it";
+const REPLACE: &str =
+    "replace the files of `[tls]`, as with `rlnode cert server --force`; the node reloads them";
 
-/// How urgent a problem is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Severity {
-    /// Requests may get wrong answers now, or a host is down.
-    Critical,
-    /// Anything else.
-    Warning,
-}
-
-impl Attention {
-    /// Whether a node finds this problem merely because it has no link to its cluster.
-    pub fn follows_from_cut_off(&self) -> bool {
-        let kinds = [MISSING, ABSENT, FORGOTTEN, NOT_READY, voters::NO_LEADER];
-        kinds.iter().any(|(_, kind)| self.kind == *kind) || self.problem == voters::SILENT
-    }
-}
-
-impl fmt::Display for Attention {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}; {}", self.subjects.join(", "), self.problem, self.remedy)
-    }
-}
-
-/// Collects problems, and merges those that differ only in their subject.
+/// What the node `own_name` knows of its fleet at `unix_s`.
 #[derive(Default)]
-struct Findings(Vec<Attention>);
+pub(super) struct Fleet<'f> {
+    pub(super) own_name: &'f str,
+    pub(super) cluster: Option<&'f ClusterStatusJson>,
+    pub(super) exact: Option<&'f ExactJson>,
+    pub(super) members: &'f [FleetMember],
+    pub(super) limits: &'f [LimitValues],
+    /// What each member has found in its own checks.
+    pub(super) own_findings: Vec<Finding>,
+    pub(super) unix_s: i64,
+}
 
-/// The severity and the name of a kind of problem.
-type Kind = (Severity, &'static str);
+/// Collects findings, and merges those that differ only in their subject.
+#[derive(Default)]
+struct Findings(Vec<Finding>);
 
-const NOT_READY: Kind = (Severity::Warning, "not_ready");
-const NO_REPORT: Kind = (Severity::Warning, "no_report");
-const VANISHED: Kind = (Severity::Warning, "vanished");
-const SKIPPED_ROWS: Kind = (Severity::Critical, "skipped_rows");
-const RELOAD: Kind = (Severity::Critical, "reload");
-const UNDECLARED: Kind = (Severity::Critical, "undeclared_attribute");
-const NO_SLOTS: Kind = (Severity::Critical, "no_slots");
-const RESTART: Kind = (Severity::Warning, "restart");
-const CREDENTIALS: Kind = (Severity::Warning, "credentials");
-const REFUSED: Kind = (Severity::Warning, "refused");
-const REFUND: Kind = (Severity::Warning, "refund");
-const STORAGE: Kind = (Severity::Critical, "storage");
-const MEMORY: Kind = (Severity::Warning, "memory");
-const GAP: Kind = (Severity::Warning, "gap");
-const LAG: Kind = (Severity::Warning, "lag");
-const SATURATED: Kind = (Severity::Warning, "saturated");
-const UNTRACKED: Kind = (Severity::Warning, "untracked");
-const CLOCK: Kind = (Severity::Warning, "clock");
-
-/// The kind of problem, the words for the certificate, and the remedy.
-const CLUSTER_CERTIFICATE: [&str; 3] =
-    ["certificate", "the certificate", "renew it with `rlnode cert renew`, and install it"];
-const LISTENER_CERTIFICATE: [&str; 3] = [
-    "listener_certificate",
-    "the certificate of the listeners",
-    "replace the files of `[tls]`, as with `rlnode cert server --force`; the node reloads them",
-];
-
-/// Judges the fleet that the node `own_name` sees at `unix_s`.
-pub(super) fn find(
-    own_name: &str,
-    (cluster, exact): (Option<&ClusterStatusJson>, Option<&ExactJson>),
-    members: &[FleetMember],
-    limits: &[LimitValues],
-    unix_s: i64,
-) -> Vec<Attention> {
-    let mut findings = Findings::default();
-    let links = Links::new(members);
-    // An overload comes first, because it can cause most of the other problems.
-    for FleetMember { name, health, .. } in members {
-        health.iter().for_each(|health| findings.of_overload(name, &health.overload));
-    }
-    // A broken link comes next, because it explains why a running host is missing or absent.
-    findings.of_broken_links(own_name, members, &links);
-    if let Some(cluster) = cluster {
-        findings.of_links(own_name, cluster, &links);
-    }
-    if let Some(exact) = exact {
-        findings.of_voters(exact, unix_s);
-    }
-    findings.of_differences(members, limits);
-    findings.of_slow_members(members, &links);
-    findings.of_sampling(members);
-    for FleetMember { name, health, no_report, .. } in members {
-        if *no_report == Some(NoReport::Silent) {
-            let remedy = "ask again; if it stays silent, look at its CPU and its log";
-            findings.add(NO_REPORT, name, "has a link, but sent no report in time", remedy);
+impl Fleet<'_> {
+    /// Returns the problems, the most urgent first, and then the notices.
+    pub(super) fn find(self) -> Vec<Finding> {
+        let Self { own_name, cluster, exact, members, limits, mut own_findings, unix_s } = self;
+        let mut findings = Findings::default();
+        let links = Links::new(members);
+        // An overload comes first, because it can cause most of the other problems.
+        for FleetMember { name, health, .. } in members {
+            health.iter().for_each(|health| findings.of_overload(name, &health.overload));
         }
-        let Some(health) = health else { continue };
-        findings.of_files(name, health);
-        findings.of_host(name, health, unix_s);
-        findings.of_memory(name, health);
-        findings.of_slots(name, health);
+        // A broken link comes next, because it explains why a running host is missing or absent.
+        findings.of_broken_links(own_name, members, &links);
+        if let Some(cluster) = cluster {
+            findings.of_links(own_name, cluster, &links);
+        }
+        if let Some(exact) = exact {
+            findings.of_voters(exact, cluster.is_some_and(|it| it.cut_off.is_some()), unix_s);
+        }
+        findings.of_differences(members, limits);
+        own_findings.compact_sort_by(|a, b| a.subjects.cmp(&b.subjects));
+        for finding in own_findings {
+            findings.merge(finding);
+        }
+        findings.of_slow_members(members, &links);
+        findings.of_sampling(members);
+        // A planned restart must need no attention, and a host that `peers` no longer lists is no news.
+        for left in cluster.iter().flat_map(|it| &it.left_members).filter(|it| it.listed) {
+            let remedy = "start it again, or remove it from `peers` if it is gone for good";
+            findings.add(Kind::Other, &left.name, left.to_string(), remedy);
+        }
+        for FleetMember { name, health, no_report, .. } in members {
+            if *no_report == Some(NoReport::Silent) {
+                let remedy = "ask again; if it stays silent, look at its CPU and its log";
+                findings.add(
+                    Kind::NoReport,
+                    name,
+                    "has a link, but sent no report in time",
+                    remedy,
+                );
+            }
+            let Some(health) = health else { continue };
+            findings.of_files(name, health);
+            findings.of_host(name, health, unix_s);
+            findings.of_memory(name, health);
+            for notice in &health.notices {
+                findings.add(Kind::Other, name, notice, "");
+            }
+        }
+        if let Some(cluster) = cluster {
+            findings.reduce_to_cause(own_name, (cluster, exact), &links, unix_s);
+        }
+        findings.0.compact_sort_by_key(|it| it.severity);
+        findings.0
     }
-    if let Some(cluster) = cluster {
-        findings.reduce_to_cause(own_name, (cluster, exact), &links, unix_s);
-    }
-    findings.0.compact_sort_by_key(|it| it.severity);
-    findings.0
 }
 
 /// The hosts that no longer show as members: the absent ones of `peers`, and the forgotten.
-pub fn of_former_members(cluster: &ClusterStatusJson) -> Vec<Attention> {
+pub fn of_former_members(cluster: &ClusterStatusJson) -> Vec<Finding> {
     let mut findings = Findings::default();
     findings.of_former_members(cluster);
     findings.0
 }
 
-/// What is wrong with the voters at `unix_s`.
-pub fn of_voters(exact: &ExactJson, unix_s: i64) -> Vec<Attention> {
+/// What is wrong with the voters at `unix_s`, apart from what follows if the node `is_cut_off`.
+pub fn of_voters(exact: &ExactJson, is_cut_off: bool, unix_s: i64) -> Vec<Finding> {
     let mut findings = Findings::default();
-    findings.of_voters(exact, unix_s);
+    findings.of_voters(exact, is_cut_off, unix_s);
     findings.0
 }
 
 /// The problem of the node `name`, if it has any symptom of an overload.
-pub fn of_overload(name: &str, overload: &Overload) -> Option<Attention> {
+pub fn of_overload(name: &str, overload: &Overload) -> Option<Finding> {
     let mut findings = Findings::default();
     findings.of_overload(name, overload);
     findings.0.pop()
 }
 
 impl Findings {
+    /// Returns the finding, whose severity is the usual one of its `kind`.
     fn add(
         &mut self,
         kind: Kind,
         subject: &str,
-        problem: impl Into<String>,
-        remedy: impl Into<String>,
-    ) {
-        let ((severity, kind), problem, remedy) = (kind, problem.into(), remedy.into());
-        match self.0.iter_mut().find(|it| it.problem == problem && it.remedy == remedy) {
-            Some(same) => same.subjects.push(subject.to_owned()),
-            None => {
-                let (kind, subjects) = (kind.to_owned(), vec![subject.to_owned()]);
-                self.0.push(Attention { severity, kind, subjects, problem, remedy });
-            }
-        }
+        problem: impl AsRef<str>,
+        remedy: impl AsRef<str>,
+    ) -> &mut Finding {
+        self.merge(Finding::new(kind, subject, problem.as_ref(), remedy.as_ref()))
+    }
+
+    fn merge(&mut self, mut new: Finding) -> &mut Finding {
+        let same =
+            self.0.iter().position(|it| it.problem == new.problem && it.remedy == new.remedy);
+        let Some(at) = same else { return self.0.push_mut(new) };
+        self.0[at].subjects.append(&mut new.subjects);
+        &mut self.0[at]
     }
 
     fn of_files(&mut self, name: &str, health: &Health) {
         for warning in &health.reload_warnings {
             self.add(
-                VANISHED,
+                Kind::Vanished,
                 name,
                 warning,
                 "if that is intended, the next reload ends this notice",
@@ -195,36 +153,42 @@ impl Findings {
         }
         for problem in &health.skipped_rows {
             let remedy = "no reload succeeds until that file is correct; `rlnode validate FILE --node NAME` shows more";
-            self.add(SKIPPED_ROWS, name, problem, remedy);
+            self.add(Kind::SkippedRows, name, problem, remedy);
         }
         if let Some(error) = &health.reload_error {
             let problem = format!("the reload failed, so the previous limits stay active: {error}");
             self.add(
-                RELOAD,
+                Kind::Reload,
                 name,
                 problem,
                 "correct the file; `rlnode validate FILE --node NAME` shows all errors",
             );
         }
-        for (attribute, limit) in &health.undeclared_attributes {
-            let [problem, remedy] = describe_undeclared(attribute, limit);
-            self.add(UNDECLARED, name, problem, remedy);
-        }
         if !health.needs_restart.is_empty() {
             let problem = format!("changes are not active: {}", health.needs_restart.join(", "));
-            self.add(RESTART, name, problem, "run `rlnode restart` there");
+            self.add(Kind::Restart, name, problem, "run `rlnode restart` there");
         }
         if let Some(error) = &health.restart_error {
             let problem = format!("the last restart failed: {error}");
-            self.add(RESTART, name, problem, "remove the cause, and run `rlnode restart` there");
+            self.add(
+                Kind::Restart,
+                name,
+                problem,
+                "remove the cause, and run `rlnode restart` there",
+            );
         }
         if let Some(refusal) = &health.refused_refund {
             let remedy = "the key stays charged; if no client should refund, look for that one";
-            self.add(REFUND, name, refusal, remedy);
+            self.add(Kind::Refund, name, refusal, remedy);
         }
         for why in &health.not_renewed {
             let problem = format!("keeps its previous credentials: {why}");
-            self.add(CREDENTIALS, name, problem, "correct that, and run `rlnode reload` there");
+            self.add(
+                Kind::Credentials,
+                name,
+                problem,
+                "correct that, and run `rlnode reload` there",
+            );
         }
     }
 
@@ -235,54 +199,59 @@ impl Findings {
             let problem = format!("more than {MEMORY_PERCENT_MAX} % of the memory is in use");
             let largest = health.largest_limit.as_ref();
             let holder = largest.map(|it| format!(", and the limit `{}` holds the most", it.name));
-            self.add(MEMORY, name, problem + &holder.unwrap_or_default(), RAISE);
+            self.add(Kind::Memory, name, problem + &holder.unwrap_or_default(), RAISE);
         }
         if health.has_gap {
             let problem = "lacks usage that found no room, so some keys may get units again there";
-            self.add(GAP, name, problem, format!("wait until that usage has expired, or {RAISE}"));
-        }
-    }
-
-    fn of_slots(&mut self, name: &str, health: &Health) {
-        for limit in &health.limits_without_slots {
-            let problem = format!(
-                "the concurrency limit `{}` does not hold, because most of its requests hold no slot",
-                display::escaped(limit)
+            self.add(
+                Kind::Gap,
+                name,
+                problem,
+                format!("wait until that usage has expired, or {RAISE}"),
             );
-            self.add(NO_SLOTS, name, problem, SLOTS_REMEDY);
         }
         if health.lacks_room_for_slots {
             let problem =
                 "has so many open reservations that the requests of gateways take no slots";
             let remedy = "add a concurrency limit by `{ip}`, or raise `reservations` in `[memory]`";
-            self.add(NO_SLOTS, name, problem, remedy);
+            self.add(Kind::NoSlots, name, problem, remedy);
         }
     }
 
     fn of_host(&mut self, name: &str, health: &Health, unix_s: i64) {
         if health.readiness != "ready" {
             let remedy = "if that lasts, `rlnode status` there says why";
-            self.add(NOT_READY, name, format!("is {}", health.readiness), remedy);
+            self.add(Kind::NotReady, name, format!("is {}", health.readiness), remedy);
         }
         if health.is_refusing_clients {
             let problem = "keeps refusing clients, whose requests may pass unchecked";
-            self.add(REFUSED, name, problem, "its notices and its log name them and the reason");
+            self.add(
+                Kind::Refused,
+                name,
+                problem,
+                "its notices and its log name them and the reason",
+            );
         }
         let certificates = [
-            (health.certificate_ends_s, health.certificate_due_s, CLUSTER_CERTIFICATE),
+            (Kind::Certificate, health.certificate_ends_s, health.certificate_due_s),
             (
+                Kind::ListenerCertificate,
                 health.listener_certificate_ends_s,
                 health.listener_certificate_due_s,
-                LISTENER_CERTIFICATE,
             ),
         ];
-        for (ends_s, due_s, [kind, what, remedy]) in certificates {
+        for (kind, ends_s, due_s) in certificates {
             let expiry =
                 ends_s.zip(due_s).map(|(ends_s, due_s)| Expiry::from_report(ends_s, due_s));
             let Some(state) = expiry.and_then(|it| expiry_state(it, unix_s)) else { continue };
-            let severity =
-                if ends_s <= Some(unix_s) { Severity::Critical } else { Severity::Warning };
-            self.add((severity, kind), name, format!("{what} {state}"), remedy);
+            let (problem, remedy) = match kind {
+                Kind::Certificate => (format!("the certificate {state}"), RENEW),
+                _ => (format!("the certificate of the listeners {state}"), REPLACE),
+            };
+            let finding = self.add(kind, name, problem, remedy);
+            if ends_s <= Some(unix_s) {
+                finding.severity = Severity::Critical;
+            }
         }
         if let Some(storage) = &health.storage
             && (storage.error.is_some() || storage.saved_ago_ms > STORAGE_BEHIND_MS)
@@ -291,22 +260,22 @@ impl Findings {
                 format!("nothing was saved for {}", display::duration_ms(storage.saved_ago_ms));
             let problem =
                 format!("a crash would lose usage: {}", storage.error.as_ref().unwrap_or(&slow));
-            self.add(STORAGE, name, problem, "look at the disk, and at the folder's owner");
+            self.add(Kind::Storage, name, problem, "look at the disk, and at the folder's owner");
         }
         if health.has_untracked_usage {
             let problem = "has too many active keys to track their partition quotas, so some may \
                            get the whole limit in each group";
             let remedy = "end the partition; to track more keys, raise `max` in `[memory]`";
-            self.add(UNTRACKED, name, problem, remedy);
+            self.add(Kind::Untracked, name, problem, remedy);
         }
         if health.is_lagging {
             let remedy = "look for packet loss, or a host that is short of CPU";
-            self.add(LAG, name, "its peers acknowledge its usage late", remedy);
+            self.add(Kind::Lag, name, "its peers acknowledge its usage late", remedy);
         }
         for warning in
             saturation::warnings(health.busy_percent, health.behind_ms, health.is_saturated)
         {
-            self.add(SATURATED, name, warning.problem, warning.remedy);
+            self.add(Kind::Saturated, name, warning.problem, warning.remedy);
         }
     }
 }
@@ -336,17 +305,26 @@ mod tests {
         FleetMember { name, state, since_ms: None, health, no_report: None, last_minute: None }
     }
 
+    fn find(
+        cluster: &ClusterStatusJson,
+        exact: Option<&ExactJson>,
+        members: &[FleetMember],
+    ) -> Vec<Finding> {
+        let cluster = Some(cluster);
+        Fleet { own_name: "a", cluster, exact, members, unix_s: NOW_S, ..Fleet::default() }.find()
+    }
+
     /// The kinds and subjects that `a` finds.
     fn found(cluster: &ClusterStatusJson, members: &[FleetMember]) -> Vec<String> {
-        let attention = find("a", (Some(cluster), None), members, &[], NOW_S);
-        attention.iter().map(|it| format!("{} {}", it.kind, it.subjects.join("+"))).collect()
+        let findings = find(cluster, None, members);
+        findings.iter().map(|it| format!("{} {}", it.kind.name(), it.subjects.join("+"))).collect()
     }
 
     #[test]
     fn a_filling_table_of_the_voters_is_found_before_it_denies() {
         let severity = |table_percent| {
             let exact = ExactJson { table_percent, ..ExactJson::default() };
-            of_voters(&exact, NOW_S).first().map(|it| it.severity)
+            of_voters(&exact, false, NOW_S).first().map(|it| it.severity)
         };
         let (warning, critical) = (Some(Severity::Warning), Some(Severity::Critical));
         assert_eq!([49, 50, 74, 75].map(severity), [None, warning, warning, critical]);
@@ -355,10 +333,7 @@ mod tests {
     #[test]
     fn each_fault_of_a_member_is_found_alone() {
         type Fault = fn(&mut Health);
-        let faults: [(&str, Fault); 33] = [
-            ("undeclared_attribute", |it| {
-                it.undeclared_attributes = [("a".into(), "l".into())].into();
-            }),
+        let faults: [(&str, Fault); 32] = [
             ("overloaded", |it| it.overload.is_dropping = true),
             ("overloaded", |it| it.overload.is_starved = true),
             ("overloaded", |it| it.overload.backlogs = vec!["http".into()]),
@@ -371,10 +346,15 @@ mod tests {
                     digest: "1".into(),
                 });
             }),
-            ("version", |it| (it.version, it.gateways_digest) = ("9".into(), "1".into())),
+            ("version", |it| {
+                it.version = "9".into();
+                it.gateways_digest = "1".into();
+                it.opt_outs_digest = "1".into();
+            }),
             ("voters", |it| it.voters = ["b".into()].into()),
             ("gateways", |it| it.gateways_digest = "1".into()),
             ("limits", |it| it.limits_digest = "1".into()),
+            ("limits", |it| it.opt_outs_digest = "1".into()),
             ("lists", |it| it.lists_digest = "1".into()),
             ("reload", |it| it.reload_error = Some("bad".into())),
             ("restart", |it| it.needs_restart = vec!["memory.max".into()]),
@@ -389,7 +369,6 @@ mod tests {
                 it.listener_certificate_due_s = Some(NOW_S - DAY_S);
             }),
             ("memory", |it| it.memory_percent = 81),
-            ("no_slots", |it| it.limits_without_slots = vec!["jobs".into()]),
             ("no_slots", |it| it.lacks_room_for_slots = true),
             ("gap", |it| it.has_gap = true),
             ("untracked", |it| it.has_untracked_usage = true),
@@ -423,7 +402,7 @@ mod tests {
         }
         let cluster = ClusterStatusJson::default();
         assert_eq!(found(&cluster, &members), ["lists a+b", "version old", "no_report slow"]);
-        let lists = &find("a", (Some(&cluster), None), &members, &[], NOW_S)[0];
+        let lists = &find(&cluster, None, &members)[0];
         assert!(lists.problem.ends_with("than c and 3 more"), "{lists}");
     }
 
@@ -448,8 +427,8 @@ mod tests {
             };
             let mut own = healthy("a");
             own.health.as_mut().expect("a report").overload.is_starved = is_starved;
-            let found = find("a", (Some(&cluster), None), &[own], &[], NOW_S);
-            found.into_iter().find(|it| it.kind == "missing").expect("a missing host").remedy
+            let found = find(&cluster, None, &[own]);
+            found.into_iter().find(|it| it.kind == Kind::Missing).expect("a missing host").remedy
         };
         assert!(remedy(false, None).contains("firewall"));
         assert!(!remedy(true, None).contains("firewall"));
@@ -516,8 +495,8 @@ mod tests {
         let exact = ExactJson { isolated: true, voters, ..ExactJson::default() };
         let mut own = healthy("a");
         own.health.as_mut().expect("a report").reload_error = Some("bad".into());
-        let found = find("a", (Some(&cluster), Some(&exact)), &[own], &[], NOW_S);
-        assert_eq!(Vec::from_iter(found.iter().map(|it| &it.kind)), ["missing", "reload"]);
+        let found = find(&cluster, Some(&exact), &[own]);
+        assert_eq!(Vec::from_iter(found.iter().map(|it| it.kind)), [Kind::Missing, Kind::Reload]);
         assert!(found[0].remedy.contains("`when_isolated`"), "{found:?}");
     }
 }

@@ -3,19 +3,12 @@
 use compact::SortedSet;
 use config::display;
 
-use super::{Attention, CLOCK, CLUSTER_CERTIFICATE, Findings, Kind, NOT_READY, Severity};
+use super::{Finding, Findings, Kind, Severity};
 use crate::report::cluster_status::{AbsentJson, ClusterStatusJson};
 use crate::report::exact::ExactJson;
 use crate::report::fleet::links::Links;
 use crate::report::fleet::{FleetMember, MemberState};
 use crate::report::query::NoReport;
-
-pub(super) const MISSING: Kind = (Severity::Critical, "missing");
-pub(super) const ABSENT: Kind = (Severity::Critical, "absent");
-pub(super) const FORGOTTEN: Kind = (Severity::Warning, "forgotten");
-const PARTITION: Kind = (Severity::Critical, "partition");
-const LATE: Kind = (Severity::Warning, "late");
-const DISTANT: Kind = (Severity::Warning, "distant");
 
 const IF_IT_RUNS: &str = "if it runs, check the firewall for its UDP port, and the MTU";
 /// A broken link can also be the cause of the load, so the network remains the second suspect.
@@ -35,14 +28,15 @@ impl Findings {
         let ClusterStatusJson { cut_off: Some(cause), reached, members, .. } = cluster else {
             return;
         };
-        let (severity, kind) = match cluster.certificate_ends_s <= unix_s {
-            true => (Severity::Critical, CLUSTER_CERTIFICATE[0]),
-            false if reached < members => MISSING,
-            false => ABSENT,
+        let kind = match cluster.certificate_ends_s <= unix_s {
+            true => Kind::Certificate,
+            false if reached < members => Kind::Missing,
+            false => Kind::Absent,
         };
-        self.0.retain(|it| !it.follows_from_cut_off() && it.kind != kind);
+        let consequences = [kind, Kind::Missing, Kind::Absent, Kind::Forgotten, Kind::NotReady];
+        self.0.retain(|it| !consequences.contains(&it.kind));
         let mut remedy = cause.remedy.clone();
-        if kind == MISSING.1 && links.is_under_load(own_name) {
+        if kind == Kind::Missing && links.is_under_load(own_name) {
             remedy = format!("{RELIEVE}. If it stays cut off: {remedy}");
         }
         if reached < members {
@@ -51,9 +45,8 @@ impl Findings {
         if exact.is_some_and(|it| it.isolated) {
             remedy += ". Its exact limits have no leader, so `when_isolated` decides them";
         }
-        let subjects = vec![own_name.to_owned()];
-        let problem = cause.problem.clone();
-        self.0.insert(0, Attention { severity, kind: kind.to_owned(), subjects, problem, remedy });
+        let finding = Finding::new(kind, own_name, &cause.problem, &remedy);
+        self.0.insert(0, Finding { severity: Severity::Critical, ..finding });
     }
 
     /// Reports each host without a link once, by the most specific evidence.
@@ -73,7 +66,7 @@ impl Findings {
             !it.subjects.is_empty()
         });
         self.0.append(&mut hosts.0);
-        let first = self.0.iter_mut().find(|it| [MISSING.1, ABSENT.1].contains(&&*it.kind));
+        let first = self.0.iter_mut().find(|it| [Kind::Missing, Kind::Absent].contains(&it.kind));
         if let Some((first, advice)) = first.zip(cluster.advice.as_ref()) {
             first.remedy += &format!(". Until then, {advice}");
         }
@@ -87,7 +80,7 @@ impl Findings {
             if !peer.is_missing() {
                 let remedy =
                     "wait until it has joined or resynced; if it flaps, look for packet loss";
-                self.add(NOT_READY, &name, "has a link, but shares no usage yet", remedy);
+                self.add(Kind::NotReady, &name, "has a link, but shares no usage yet", remedy);
             } else if !refused().any(|it| it.nodes.contains(&name)) {
                 missing.push(name);
             }
@@ -105,7 +98,7 @@ impl Findings {
                 true => format!("start it, unless it runs: {RELIEVE}; {IF_IT_LASTS}"),
                 false => format!("start it; {IF_IT_RUNS}"),
             };
-            self.add(MISSING, &subject, format!("has no link to {own_name}"), remedy);
+            self.add(Kind::Missing, &subject, format!("has no link to {own_name}"), remedy);
         }
         for name in cluster.peers.iter().filter(|it| it.clock_off).filter_map(|it| it.name.as_ref())
         {
@@ -113,11 +106,11 @@ impl Findings {
                 "the wall clock is more than {} ms off that of {own_name}, which shifts its windows",
                 cluster::SKEW_MAX_MS
             );
-            self.add(CLOCK, name, problem, "synchronise both with NTP");
+            self.add(Kind::Clock, name, problem, "synchronise both with NTP");
         }
         for (entry, why) in &cluster.unresolved {
             let remedy = "repair the name, or remove it from `peers`";
-            self.add(ABSENT, entry, format!("cannot be looked up: {why}"), remedy);
+            self.add(Kind::Absent, entry, format!("cannot be looked up: {why}"), remedy);
         }
     }
 
@@ -143,7 +136,7 @@ impl Findings {
                 (false, _) => format!("{ends}, but {witness} does"),
             };
             let problem = format!("does not reach {gap}, so a burst can pass at both ends");
-            self.add(PARTITION, name, problem, remedy);
+            self.add(Kind::Partition, name, problem, remedy);
         }
     }
 
@@ -155,7 +148,7 @@ impl Findings {
                 let problem = format!("is often late, for {percent} % of the recent batches");
                 let remedy =
                     format!("check CPU quota, steal time, swap and packet loss on {hosts}");
-                self.add(LATE, name, problem, remedy);
+                self.add(Kind::Late, name, problem, remedy);
             }
             if let Some(us) = links.distance_us(name) {
                 let problem = format!(
@@ -164,7 +157,7 @@ impl Findings {
                 );
                 let remedy = "check its route, or make it a client of the others; if it must be \
                               there, let callers opt in to the needed wait and set its `region`";
-                self.add(DISTANT, name, problem, remedy);
+                self.add(Kind::Distant, name, problem, remedy);
             }
         }
     }
@@ -194,14 +187,16 @@ impl Findings {
                 Some(_) => "read the log of that node, which names the file or setting to correct",
             };
             let subjects = if nodes.is_empty() { std::slice::from_ref(entry) } else { nodes };
-            subjects.iter().for_each(|subject| self.add(ABSENT, subject, &problem, remedy));
+            for subject in subjects {
+                self.add(Kind::Absent, subject, &problem, remedy);
+            }
         }
         let is_absent = |name| cluster.absent.iter().any(|it| it.nodes.contains(name));
         for member in &cluster.forgotten_members {
             if !is_absent(&member.name) && !is_member(cluster, &member.name) {
                 let problem = "went missing in the last hour, and is no longer a member";
                 let remedy = "start it; if it is gone for good, run `rlnode node forget NAME`";
-                self.add(FORGOTTEN, &member.name, problem, remedy);
+                self.add(Kind::Forgotten, &member.name, problem, remedy);
             }
         }
     }

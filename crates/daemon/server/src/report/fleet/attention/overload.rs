@@ -2,9 +2,7 @@
 
 use serving::node::overload::{Overload, STARVED_MS};
 
-use super::{Findings, Kind, Severity};
-
-const OVERLOADED: Kind = (Severity::Critical, "overloaded");
+use super::{Findings, Kind};
 
 impl Findings {
     pub(super) fn of_overload(&mut self, name: &str, overload: &Overload) {
@@ -33,7 +31,7 @@ impl Findings {
         let symptoms = Vec::from_iter(symptoms.into_iter().flatten()).join(", and ");
         let problem =
             format!("does not keep up with its checks, so requests may pass unchecked: {symptoms}");
-        self.add(OVERLOADED, name, problem, remedy);
+        self.add(Kind::Overloaded, name, problem, remedy);
     }
 }
 

@@ -2,35 +2,36 @@
 
 use exact::{KEYS_PERCENT_MAX, MARKS_PERCENT_MAX};
 
-use super::{CLOCK, Findings, Kind, MEMORY, Severity};
+use super::{Findings, Kind, Severity};
 use crate::report::exact::{ExactJson, VoterJson};
 
 /// A group of voters needs attention for this long after its start.
 const NEW_GROUP_S: i64 = 600;
 
-pub(super) const SILENT: &str = "is a voter, but is not heard";
-
-pub(super) const NO_LEADER: Kind = (Severity::Critical, "no_leader");
-const VOTER: Kind = (Severity::Warning, "voter");
-const NEW_GROUP: Kind = (Severity::Warning, "new_group");
-
 impl Findings {
-    pub(super) fn of_voters(&mut self, exact: &ExactJson, unix_s: i64) {
+    /// A node that `is_cut_off` hears no voter and no leader, which says nothing about them.
+    pub(super) fn of_voters(&mut self, exact: &ExactJson, is_cut_off: bool, unix_s: i64) {
         const ALL: &str = "exact limits";
         let has_usage = exact.voters.iter().any(VoterJson::votes);
         let new = exact.voters.iter().filter(|it| ["empty", "joining"].contains(&&*it.state));
-        if exact.isolated {
+        if exact.isolated && !is_cut_off {
             let remedy = match has_usage && new.count() > exact.voters.len() / 2 {
                 true => {
                     "if `voters` has changed, change it back; if most voters have lost their folder, empty the others too, which starts fresh budgets"
                 }
                 false => "start the voters, or repair their links to each other and to this node",
             };
-            self.add(NO_LEADER, ALL, "have no leader, so `when_isolated` decides them", remedy);
+            self.add(
+                Kind::NoLeader,
+                ALL,
+                "have no leader, so `when_isolated` decides them",
+                remedy,
+            );
         }
         if exact.has_clock_fault() {
             let problem = "the wall clocks of the voters are more than 2 s apart";
-            self.add((Severity::Critical, CLOCK.1), ALL, problem, "synchronise them with NTP");
+            self.add(Kind::Clock, ALL, problem, "synchronise them with NTP").severity =
+                Severity::Critical;
         }
         let shortage = match exact.table_percent {
             KEYS_PERCENT_MAX.. => Some((Severity::Critical, "new keys are denied")),
@@ -41,13 +42,14 @@ impl Findings {
             let problem =
                 format!("fill {} % of the voters' table, so {effect}", exact.table_percent);
             let remedy = "raise `max` in `[memory]` on the voters, and restart one at a time";
-            self.add((severity, MEMORY.1), ALL, problem, remedy);
+            self.add(Kind::Memory, ALL, problem, remedy).severity = severity;
         }
         for voter in &exact.voters {
             let (problem, remedy) = match (&*voter.state, &voter.fault) {
-                ("silent", _) => {
-                    (SILENT.into(), "start it with the same file, or replace it in `voters`")
-                }
+                ("silent", _) if !is_cut_off => (
+                    "is a voter, but is not heard".into(),
+                    "start it with the same file, or replace it in `voters`",
+                ),
                 ("failed", Some(fault)) => (
                     format!("cannot vote: {fault}"),
                     "repair its disk or folder; it then votes again by itself",
@@ -66,14 +68,19 @@ impl Findings {
                 ),
                 _ => continue,
             };
-            self.add(VOTER, &voter.name, problem, remedy);
+            self.add(Kind::Voter, &voter.name, problem, remedy);
         }
         if exact
             .group_started_ms
             .is_some_and(|ms| unix_s.saturating_sub_unsigned(ms / 1_000) < NEW_GROUP_S)
         {
             let remedy = "unless this is their first start, look why the voters lost their folders";
-            self.add(NEW_GROUP, ALL, "started with fresh budgets in the last ten minutes", remedy);
+            self.add(
+                Kind::NewGroup,
+                ALL,
+                "started with fresh budgets in the last ten minutes",
+                remedy,
+            );
         }
     }
 }

@@ -1,0 +1,160 @@
+//! Finds the rules that do not apply, because the checks lack a value that they need.
+//!
+//! A value is missing while a long run of checks lacks it. If it has come before, to any member, the
+//! run must also last a minute and leave out health checks, which are all that is left at night.
+//! A value in a condition is optional, so it is missing only until it has come once.
+
+use std::collections::HashMap;
+
+use compact::SortedMap;
+use config::display::{escaped, toml_string};
+use limiter::internals::{Rule, RuleCounts};
+use serving::node::awaited::NeededValue;
+use serving::node::findings::FindingKind;
+use wire::forwarded::Source;
+
+use super::alarm::{PATIENCE_NS, Run};
+use super::{CHECKS_MIN, Found, NAMES_MAX, Observation};
+
+/// Fewer checks that skip a limit may be the first anonymous callers after a start.
+const SKIPPED_MIN: u64 = 100;
+/// The checks of the whole fleet, of which one should have had a value of a condition.
+const UNMATCHED_MIN: u64 = 300;
+/// While a value has never come, the node asks its peers about it this often.
+const ASK_EVERY_NS: u64 = 10_000_000_000;
+
+#[derive(Default)]
+pub(super) struct MissingValues {
+    /// The limits that have had checks, by the id of their first rule.
+    limits: HashMap<u64, KeyHistory>,
+    /// The node's checks without each value that has never come.
+    unmatched: SortedMap<String, Run>,
+    asked_ns: Option<u64>,
+    /// What the peers have replied then.
+    pub(super) of_peers: Vec<NeededValue>,
+}
+
+#[derive(Default)]
+struct KeyHistory {
+    keyed_total: u64,
+    skipped_total: u64,
+    /// The skipped checks since the last one with a key.
+    skipped: Run,
+}
+
+impl MissingValues {
+    /// Returns whether the peers should be asked now, because they may have had one of the `values`.
+    pub(super) fn take_question(&mut self, now_ns: u64, values: &[NeededValue]) -> bool {
+        let is_due = self.asked_ns.is_none_or(|ns| now_ns.saturating_sub(ns) >= ASK_EVERY_NS);
+        let asks = is_due && values.iter().any(|value| value.checks_without >= Some(CHECKS_MIN));
+        if asks {
+            self.asked_ns = Some(now_ns);
+        }
+        asks
+    }
+
+    pub(super) fn poll(&mut self, seen: &Observation<'_>, found: &mut Found) {
+        let mut skipping = self.poll_keys(seen);
+        let mut known = std::mem::take(&mut self.unmatched);
+        for value in seen.values {
+            let mut rules = skipping.remove(value.name.as_str()).unwrap_or_default();
+            let is_optional = rules.is_empty();
+            if let Some(checks) = value.checks_without {
+                let mut run = known.remove(&value.name).unwrap_or_default();
+                run.add(seen.now_ns, checks.saturating_sub(run.len));
+                let on_fleet = checks.saturating_add(self.checks_of_peers(value));
+                if on_fleet >= UNMATCHED_MIN && run.is_going_on(seen.now_ns) {
+                    let tested_by = seen.settings.needs.values.get(&value.name);
+                    rules.extend(tested_by.into_iter().flatten().map(String::as_str));
+                }
+                self.unmatched.insert(value.name.clone(), run);
+            }
+            describe(seen, value, &rules, is_optional, found);
+        }
+        for (name, limits) in skipping.into_iter().take(NAMES_MAX) {
+            let value = NeededValue { name: name.to_owned(), source: None, checks_without: None };
+            describe(seen, &value, &limits, false, found);
+        }
+    }
+
+    /// Returns the limits whose checks lack a value of the key, by the name of that value.
+    fn poll_keys<'n>(&mut self, seen: &Observation<'n>) -> SortedMap<&'n str, Vec<&'n str>> {
+        let mut known = std::mem::take(&mut self.limits);
+        let mut skipping = SortedMap::<_, Vec<_>>::new();
+        let mut counts = seen.rules.iter();
+        for rules in seen.plan.rules().chunk_by(|a, b| a.at().limit == b.at().limit) {
+            let keyed_total = rules.iter().zip(&mut counts).map(keyed_checks).sum();
+            let skipped_total = rules.iter().map(Rule::skipped_count).sum();
+            let id = rules[0].id();
+            let history = self.limits.entry(id).or_insert(known.remove(&id).unwrap_or_default());
+            // A total shrinks when a reload removes an override.
+            let has_counted =
+                keyed_total > std::mem::replace(&mut history.keyed_total, keyed_total);
+            let before = std::mem::replace(&mut history.skipped_total, skipped_total);
+            let skipped = skipped_total.saturating_sub(before);
+            let Some(name) = rules.iter().find_map(Rule::lacking_field) else { continue };
+            let run = &mut history.skipped;
+            if has_counted {
+                *run = Run::default();
+                continue;
+            }
+            let is_new =
+                seen.values.iter().any(|it| it.name == name && it.checks_without.is_some());
+            let skipped = if is_new { skipped } else { seen.sample.without_health_checks(skipped) };
+            run.add(seen.now_ns, skipped);
+            let has_lasted = is_new || run.length_ns() >= PATIENCE_NS;
+            if run.len >= SKIPPED_MIN && has_lasted && run.is_going_on(seen.now_ns) {
+                skipping.entry(name).or_default().push(rules[0].limit_name());
+            }
+        }
+        skipping
+    }
+
+    fn checks_of_peers(&self, value: &NeededValue) -> u64 {
+        let same =
+            self.of_peers.iter().filter(|it| it.name == value.name && it.source == value.source);
+        same.filter_map(|it| it.checks_without).fold(0, u64::saturating_add)
+    }
+}
+
+/// The checks that have brought a rule its key. An `unlimited` or `deny` decides without one.
+fn keyed_checks((rule, counts): (&Rule, &RuleCounts)) -> u64 {
+    let needs_key = rule.quota().algorithm().is_some();
+    if needs_key { counts.allowed + counts.denied + counts.shadow_denied } else { 0 }
+}
+
+fn describe(
+    seen: &Observation<'_>,
+    value: &NeededValue,
+    rules: &[&str],
+    is_optional: bool,
+    found: &mut Found,
+) {
+    if rules.is_empty() {
+        return;
+    }
+    let name = escaped(&value.name);
+    let is_undeclared =
+        seen.gateways.forwarded > 0 && seen.settings.needs.undeclared.contains_key(&value.name);
+    let source = seen.settings.request.sources().find(|(field, _)| *field == value.name);
+    let mut remedy = match source {
+        _ if is_undeclared => format!(
+            "add `{} = \"header:NAME\"` to `[request.attributes]`, or let the gateway send it",
+            toml_string(&value.name)
+        ),
+        None | Some((_, Source::Gateway)) => {
+            "send that value, or correct its name in the file".to_owned()
+        }
+        Some((_, source)) => format!(
+            "`[request]` takes it from `{}`; correct that, or let the gateway send it",
+            escaped(&source.to_string())
+        ),
+    };
+    if !is_optional {
+        remedy += "; if it is optional, list it under `present`";
+    }
+    let cause = if value.checks_without.is_some() { "no check has had" } else { "they lack" };
+    found.add(FindingKind::MissingAttribute, rules, &remedy, |rules| {
+        format!("checks skip {rules}, because {cause} `{name}`")
+    });
+}
