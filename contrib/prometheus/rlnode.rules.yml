@@ -204,8 +204,12 @@ groups:
 
   - name: rlnode-exact
     rules:
+      # A partitioned host has its own alert, also after it has forgotten all its peers.
       - alert: RlnodeNoLeader
-        expr: rlnode_exact_isolated == 1 unless on (job, instance) rlnode_cluster_isolated == 1
+        expr: >
+          rlnode_exact_isolated == 1 unless on (job, instance) (
+            rlnode_cluster_isolated == 1 or (rlnode_cluster_members == 1 and rlnode_cluster_absent_hosts > 0)
+          )
         for: 1m
         labels: {severity: critical}
         annotations:

@@ -35,7 +35,7 @@ const CHECKS: &str = "rlnode_checks_total";
 const ISOLATED: &str = "rlnode_cluster_isolated";
 const OVERLOADED: &str = "rlnode_overloaded_seconds_total";
 
-const EVENTS: [Event; 10] = [
+const EVENTS: [Event; 11] = [
     Event {
         name: "a member that is in no list crashes, and is forgotten after ten seconds",
         series: &[
@@ -55,6 +55,16 @@ const EVENTS: [Event; 10] = [
             ("rlnode_cluster_absent_hosts", "a", |s| Some(if s < AT { 0 } else { 2 })),
         ],
         alerts: &["RlnodeMemberMissing", "RlnodeIsolated"],
+    },
+    Event {
+        name: "a host that is cut off has forgotten its peers",
+        series: &[
+            (MEMBERS, "a", |_| Some(1)),
+            (ISOLATED, "a", |_| Some(0)),
+            ("rlnode_exact_isolated", "a", |_| Some(1)),
+            ("rlnode_cluster_absent_hosts", "a", |_| Some(2)),
+        ],
+        alerts: &["RlnodeHostAbsent"],
     },
     Event {
         name: "a gateway cannot reach its node after a restart",

@@ -222,7 +222,7 @@ fn the_node_warns_of_slots_that_nobody_reserves() {
     for line in ["check /reserve ann --reserve", "check /check ann"].repeat(10) {
         command(&node, line, 0);
     }
-    assert!(node.log().wait_for("the limit `check` has counted nothing", PATIENCE));
+    assert!(node.log().wait_for("concurrency is not limited by `check`,", PATIENCE));
     assert_eq!(node.log().text().matches("the option `outcome`").count(), 1);
 }
 

@@ -27,8 +27,8 @@ const ASK_EVERY_NS: u64 = 10_000_000_000;
 pub(super) struct MissingValues {
     /// The limits that have had checks, by the id of their first rule.
     limits: HashMap<u64, KeyHistory>,
-    /// The node's checks without each value that has never come.
-    unmatched: SortedMap<String, Run>,
+    /// All checks of the node.
+    checks: Run,
     asked_ns: Option<u64>,
     /// What the peers have replied then.
     pub(super) of_peers: Vec<NeededValue>,
@@ -54,26 +54,23 @@ impl MissingValues {
     }
 
     pub(super) fn poll(&mut self, seen: &Observation<'_>, found: &mut Found) {
-        let mut skipping = self.poll_keys(seen);
-        let mut known = std::mem::take(&mut self.unmatched);
-        for value in seen.values {
-            let mut rules = skipping.remove(value.name.as_str()).unwrap_or_default();
-            let is_optional = rules.is_empty();
-            if let Some(checks) = value.checks_without {
-                let mut run = known.remove(&value.name).unwrap_or_default();
-                run.add(seen.now_ns, checks.saturating_sub(run.len));
-                let on_fleet = checks.saturating_add(self.checks_of_peers(value));
-                if on_fleet >= UNMATCHED_MIN && run.is_going_on(seen.now_ns) {
-                    let tested_by = seen.settings.needs.values.get(&value.name);
-                    rules.extend(tested_by.into_iter().flatten().map(String::as_str));
-                }
-                self.unmatched.insert(value.name.clone(), run);
-            }
-            describe(seen, value, &rules, is_optional, found);
+        self.checks.add(seen.now_ns, seen.gateways.checks().saturating_sub(self.checks.len));
+        let skipping = self.poll_keys(seen);
+        for (name, limits) in skipping.iter().take(NAMES_MAX) {
+            let remedy = remedy(seen, name) + "; if it is optional, list it under `present`";
+            let cause = if has_never_come(seen, name) { "no check has had" } else { "they lack" };
+            found.add(FindingKind::MissingAttribute, limits, &remedy, |limits| {
+                format!("checks skip {limits}, because {cause} `{}`", escaped(name))
+            });
         }
-        for (name, limits) in skipping.into_iter().take(NAMES_MAX) {
-            let value = NeededValue { name: name.to_owned(), source: None, checks_without: None };
-            describe(seen, &value, &limits, false, found);
+        if !self.checks.is_going_on(seen.now_ns) {
+            return;
+        }
+        for value in seen.values.iter().filter(|it| self.checks_without(it) >= UNMATCHED_MIN) {
+            let Some(rules) = seen.settings.needs.values.get(&value.name) else { continue };
+            found.add(FindingKind::MissingAttribute, rules, &remedy(seen, &value.name), |rules| {
+                format!("checks skip {rules}, because no check has had `{}`", escaped(&value.name))
+            });
         }
     }
 
@@ -94,12 +91,12 @@ impl MissingValues {
             let skipped = skipped_total.saturating_sub(before);
             let Some(name) = rules.iter().find_map(Rule::lacking_field) else { continue };
             let run = &mut history.skipped;
-            if has_counted {
+            let selector = seen.plan.limits()[rules[0].at().limit].selector();
+            if has_counted || selector.present().contains(name) {
                 *run = Run::default();
                 continue;
             }
-            let is_new =
-                seen.values.iter().any(|it| it.name == name && it.checks_without.is_some());
+            let is_new = has_never_come(seen, name);
             let skipped = if is_new { skipped } else { seen.sample.without_health_checks(skipped) };
             run.add(seen.now_ns, skipped);
             let has_lasted = is_new || run.length_ns() >= PATIENCE_NS;
@@ -110,11 +107,17 @@ impl MissingValues {
         skipping
     }
 
-    fn checks_of_peers(&self, value: &NeededValue) -> u64 {
+    /// The checks of the fleet without `value`, or 0 once it has come.
+    fn checks_without(&self, value: &NeededValue) -> u64 {
+        let Some(own) = value.checks_without else { return 0 };
         let same =
             self.of_peers.iter().filter(|it| it.name == value.name && it.source == value.source);
-        same.filter_map(|it| it.checks_without).fold(0, u64::saturating_add)
+        same.filter_map(|it| it.checks_without).fold(own, u64::saturating_add)
     }
+}
+
+fn has_never_come(seen: &Observation<'_>, name: &str) -> bool {
+    seen.values.iter().any(|value| value.name == name && value.checks_without.is_some())
 }
 
 /// The checks that have brought a rule its key. An `unlimited` or `deny` decides without one.
@@ -123,38 +126,16 @@ fn keyed_checks((rule, counts): (&Rule, &RuleCounts)) -> u64 {
     if needs_key { counts.allowed + counts.denied + counts.shadow_denied } else { 0 }
 }
 
-fn describe(
-    seen: &Observation<'_>,
-    value: &NeededValue,
-    rules: &[&str],
-    is_optional: bool,
-    found: &mut Found,
-) {
-    if rules.is_empty() {
-        return;
+fn remedy(seen: &Observation<'_>, name: &str) -> String {
+    if seen.gateways.forwarded > 0 && seen.settings.needs.undeclared.contains_key(name) {
+        let setting = format!("{} = \"header:NAME\"", toml_string(name));
+        return format!("add `{setting}` to `[request.attributes]`, or let the gateway send it");
     }
-    let name = escaped(&value.name);
-    let is_undeclared =
-        seen.gateways.forwarded > 0 && seen.settings.needs.undeclared.contains_key(&value.name);
-    let source = seen.settings.request.sources().find(|(field, _)| *field == value.name);
-    let mut remedy = match source {
-        _ if is_undeclared => format!(
-            "add `{} = \"header:NAME\"` to `[request.attributes]`, or let the gateway send it",
-            toml_string(&value.name)
-        ),
-        None | Some((_, Source::Gateway)) => {
-            "send that value, or correct its name in the file".to_owned()
-        }
+    match seen.settings.request.sources().find(|(field, _)| *field == name) {
+        None | Some((_, Source::Gateway)) => "send it, or correct its name in the file".to_owned(),
         Some((_, source)) => format!(
             "`[request]` takes it from `{}`; correct that, or let the gateway send it",
             escaped(&source.to_string())
         ),
-    };
-    if !is_optional {
-        remedy += "; if it is optional, list it under `present`";
     }
-    let cause = if value.checks_without.is_some() { "no check has had" } else { "they lack" };
-    found.add(FindingKind::MissingAttribute, rules, &remedy, |rules| {
-        format!("checks skip {rules}, because {cause} `{name}`")
-    });
 }

@@ -9,10 +9,9 @@ mod proxy;
 mod slotless;
 #[cfg(test)]
 mod tests;
-mod uncharged;
 mod unforwarded;
+mod units;
 mod unknown_plans;
-mod unknown_units;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,10 +31,9 @@ use tokio::time::MissedTickBehavior;
 use self::missing_values::MissingValues;
 use self::proxy::ProxyAddress;
 use self::slotless::Slotless;
-use self::uncharged::Uncharged;
 use self::unforwarded::Unforwarded;
+use self::units::Units;
 use self::unknown_plans::UnknownPlans;
-use self::unknown_units::UnknownUnits;
 use super::LOG_TARGET;
 use crate::report::query::ask_for_values;
 
@@ -71,11 +69,10 @@ pub(super) async fn watch(node: Arc<Node>, mut shutdown: Shutdown) {
 struct Diagnosis {
     proxy: ProxyAddress,
     unforwarded: Unforwarded,
-    uncharged: Uncharged,
     slotless: Slotless,
     missing_values: MissingValues,
     unknown_plans: UnknownPlans,
-    unknown_units: UnknownUnits,
+    units: Units,
 }
 
 impl Diagnosis {
@@ -95,11 +92,10 @@ impl Diagnosis {
         let mut found = Found::default();
         self.proxy.poll(&seen, &mut found);
         self.unforwarded.poll(&seen, &mut found);
-        self.uncharged.poll(&seen, &mut found);
         self.slotless.poll(node, &seen, &mut found);
         self.missing_values.poll(&seen, &mut found);
         self.unknown_plans.poll(&seen, &mut found);
-        self.unknown_units.poll(&seen, &mut found);
+        self.units.poll(&seen, &mut found);
         found.findings.extend(node.traffic_stopped_s().map(describe_stop));
         let known = node.findings();
         for finding in &mut found.findings {

@@ -46,6 +46,7 @@ struct Site {
     listener: ListenerKind,
     reports_responses: bool,
     has_had_notice: bool,
+    log: Vec<String>,
 }
 
 impl Site {
@@ -57,6 +58,7 @@ impl Site {
             listener: ListenerKind::Spoe,
             reports_responses: true,
             has_had_notice: false,
+            log: Vec::new(),
         };
         site.reload(file);
         site.end_second();
@@ -152,7 +154,7 @@ impl Site {
 
     fn end_second(&mut self) {
         self.now_ns += 1_000_000_000;
-        self.diagnosis.poll(&self.node, self.now_ns);
+        self.log.extend(self.diagnosis.poll(&self.node, self.now_ns));
         self.has_had_notice |= !self.notices().is_empty();
     }
 
@@ -291,14 +293,15 @@ fn an_override_needs_its_attribute_too_and_the_remedy_names_no_pattern() {
 
 #[test]
 fn the_next_value_is_named_once_the_first_is_sent_and_an_exempt_check_ends_nothing() {
-    let mut site = Site::new(
-        "[[limit]]\nname = 'l'\nrate = '9/s'\nkey = '{user}:{tenant}'\n\
-         override = [{ endpoint = '/healthz', unlimited = true }]\n",
-    );
+    let file = "[[limit]]\nname = 'l'\nrate = '9/s'\nkey = '{user}:{tenant}'\n\
+                override = [{ endpoint = '/healthz', unlimited = true }]\n";
+    let mut site = Site::new(file);
     let found = site.serve(2, &[(50, ANONYMOUS), (1, HEALTH_CHECK)]);
     assert_only_notice(&found, "missing_attribute", "`user`");
     let with_user = RawRequest { added: &[(b"attr.user", b"u")], ..ANONYMOUS };
     assert_only_notice(&site.serve(1, &[(1, with_user)]), "missing_attribute", "`tenant`");
+    site.reload(&format!("{file}present = 'tenant'"));
+    assert_eq!(site.serve(1, &[(1, with_user)]), "", "the operator has followed the advice");
 }
 
 #[test]
@@ -330,6 +333,21 @@ fn a_cost_in_a_unit_that_no_limit_has_is_found_until_it_ends() {
     }
     (0..=NAMES_MAX).for_each(|at| drop(found_after(&mut site, &format!("u{at}"), 2)));
     assert_only_notice(&site.notices(), "missing_attribute", "`u4` count");
+}
+
+#[test]
+fn the_log_warns_once_of_a_unit_that_no_check_or_debit_has_named() {
+    let mut site = Site::new(
+        "limit = [{ name = 'a', rate = '5/h', unit = 'failures', endpoint = '/a' },
+                  { name = 'b', rate = '5/h', unit = 'tokens' },
+                  { name = 'c', rate = '5/h', count = { refusals = 'b' } }]",
+    );
+    site.check(30, "/a");
+    let debit =
+        Request::check(b"", b"ann").with_op(limiter::Op::Debit).with_unit_cost(b"tokens", 1);
+    site.node.decide(site.now_ns, &debit, ListenerKind::Udp).unwrap();
+    site.check(200, "/a");
+    assert!(matches!(&site.log[..], [it] if it.contains("a cost in `failures`")), "{:?}", site.log);
 }
 
 #[test]
