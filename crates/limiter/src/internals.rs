@@ -26,7 +26,7 @@ pub use crate::model::{
     REMEMBERED_FOR, RULES_MAX, ReservationCounts, Spend, SpendKind, TTL_MAX, Terms, UNIT_BYTES_MAX,
     VALUE_BYTES_MAX, Witness, caller_network, forwarded_addresses,
 };
-pub use crate::operator::{Banned, Overridden};
+pub use crate::operator::{Banned, MatchedOverride, Overridden};
 pub use crate::plan::{
     CONSIDERED_MAX, CUSTOMER_KEY_BYTES_MAX, CUSTOMER_PLANS_MAX, CUSTOMERS_MAX, Consideration,
     Considered, Fit, InvalidPattern, Lack, LimitSetting, ListConflict, NetworkConflict,

@@ -24,7 +24,10 @@ const LASTING_NS: u128 = 60_000_000_000;
 // An explicit tag is cheaper to test than a niche.
 #[repr(u8)]
 pub(crate) enum Allowance {
-    Deny,
+    /// Only an operator's override can have an end, which is a time of the monotonic clock.
+    Deny {
+        until_ns: Option<u64>,
+    },
     Unlimited,
     Counted(Parameters),
     /// Each request supplies the parameters.
@@ -37,7 +40,7 @@ impl Allowance {
         Ok(match Algorithm::new(quota)? {
             Some(algorithm) => Self::Counted(Parameters::new(algorithm)),
             None if *quota == Quota::Unlimited => Self::Unlimited,
-            None => Self::Deny,
+            None => Self::Deny { until_ns: None },
         })
     }
 
@@ -45,7 +48,7 @@ impl Allowance {
     pub(crate) fn parameters(&self) -> Option<&Parameters> {
         match self {
             Self::Counted(parameters) => Some(parameters),
-            Self::Deny | Self::Unlimited | Self::PerRequest => None,
+            Self::Deny { .. } | Self::Unlimited | Self::PerRequest => None,
         }
     }
 

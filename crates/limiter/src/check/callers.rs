@@ -87,7 +87,7 @@ impl<'a, 'r> Callers<'a, 'r> {
                 let is_denied = |request: &&Request<'_>| {
                     let lacks_value =
                         rule.template.attributes().any(|it| !rule.template.finds(it, request));
-                    (lacks_value || matches!(rule.allowance, Allowance::Deny))
+                    (lacks_value || matches!(rule.allowance, Allowance::Deny { .. }))
                         && decides(stages.plan, rule, request)
                 };
                 requests.iter().filter(is_denied).nth(earlier)

@@ -24,7 +24,7 @@ impl<'l, 'p> Stages<'l, 'p> {
         // With a stale plan, the request starts again when it locks this bucket.
         let shard = store.lock(store.shard_of(hash), now_ns, plan).ok();
         let own = shard.and_then(|mut shard| shard.copy(id).record.own);
-        matches!(own.as_deref(), None | Some(Allowance::Deny)).then_some((limit, hash))
+        matches!(own.as_deref(), None | Some(Allowance::Deny { .. })).then_some((limit, hash))
     }
 
     #[inline(always)]

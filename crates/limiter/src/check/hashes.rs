@@ -46,7 +46,7 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
             };
             if let Some((rule, hash)) = other {
                 return Some(RuleMatch { rule, ..matched(Some(hash)) });
-            } else if matches!(rule.allowance, Allowance::Deny | Allowance::Unlimited) {
+            } else if matches!(rule.allowance, Allowance::Deny { .. } | Allowance::Unlimited) {
                 return Some(matched(None));
             }
         }

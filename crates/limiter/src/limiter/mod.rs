@@ -18,7 +18,9 @@ use crate::model::{
     BucketId, Decision, Operated, Operation, OperationError, Quota, QuotaError, Request,
     RequestError, Witness,
 };
-use crate::operator::{self, ActiveCommands, Banned, BlockedKey, OperatorCommand, Overridden};
+use crate::operator::{
+    self, ActiveCommands, Banned, BlockedKey, MatchedOverride, OperatorCommand, Overridden,
+};
 use crate::plan::{Plan, ReplaceError, Replaced};
 use crate::reservations;
 use crate::saver::Saver;
@@ -369,7 +371,7 @@ impl Limiter {
         bucket: BucketId,
         quota: Option<&Quota>,
     ) -> Result<(), QuotaError> {
-        operator::set_quota(&self.state, now_ns, bucket, quota)
+        operator::set_quota(&self.state, now_ns, bucket, quota, None)
     }
 
     /// Returns the active bans.
@@ -382,6 +384,18 @@ impl Limiter {
     #[doc(hidden)]
     pub fn overridden(&self, now_ns: u64) -> Vec<Overridden> {
         self.commands.overridden(&self.plan(), now_ns)
+    }
+
+    /// Returns the active key overrides of the buckets with these `hashes`, and those that an
+    /// operator has given for one of the `keys` in other buckets.
+    #[doc(hidden)]
+    pub fn matched_overrides(
+        &self,
+        now_ns: u64,
+        hashes: &[u64],
+        keys: &[&[u8]],
+    ) -> Vec<MatchedOverride> {
+        self.commands.matched_overrides(&self.state, now_ns, hashes, keys)
     }
 
     /// Returns the number of changes to bans and key overrides since startup. It serves as a cursor

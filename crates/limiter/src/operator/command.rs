@@ -148,6 +148,16 @@ pub struct Banned {
     pub for_ns: Option<u64>,
 }
 
+/// A key override that concerns the caller of an explained request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MatchedOverride {
+    /// The override.
+    pub overridden: Overridden,
+    /// Whether the request uses its bucket. Otherwise it covers other requests of the key.
+    pub applies: bool,
+}
+
 /// An active key override.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]

@@ -9,7 +9,8 @@ use hashbrown::HashSet;
 use parking_lot::Mutex;
 
 use super::command::{
-    Banned, CommandEffect, CommandTarget, KeyParameters, OperatorCommand, Overridden,
+    Banned, CommandEffect, CommandTarget, KeyParameters, MatchedOverride, OperatorCommand,
+    Overridden,
 };
 use super::quota::set_quota;
 use crate::model::{
@@ -346,17 +347,40 @@ impl ActiveCommands {
     /// Returns the active key overrides.
     pub(crate) fn overridden(&self, plan: &Plan, now_ns: u64) -> Vec<Overridden> {
         let registers = self.registers.lock();
-        let running = registers.active().filter(|(_, active)| !active.has_expired(now_ns));
-        let overridden = running.filter_map(|(target, active)| {
-            let CommandTarget::Override { rule, hash } = target else { return None };
-            let rule =
-                plan.rules().iter().find(|it| it.id() == *rule && it.parameters().is_some())?;
-            let (key, parameters) = active.parameters.clone()?;
-            let quota = parameters.quota(rule, *hash)?;
-            let limit = rule.label().to_owned();
-            Some(Overridden { key, limit, quota, for_ns: active.left_ns(now_ns) })
-        });
-        overridden.collect()
+        registers.active().filter_map(|(target, it)| it.to_override(target, plan, now_ns)).collect()
+    }
+
+    /// See [`crate::Limiter::matched_overrides`].
+    pub(crate) fn matched_overrides(
+        &self,
+        state: &LimiterState,
+        now_ns: u64,
+        hashes: &[u64],
+        keys: &[&[u8]],
+    ) -> Vec<MatchedOverride> {
+        let plan = state.plan();
+        let digester = state.hasher.digester();
+        // A key may be stored or given as a mask, and the mask of a mask is the same.
+        let masks: Vec<_> = keys.iter().map(|key| digester.mask(key)).collect();
+        let is_used = |target: &CommandTarget| match target {
+            CommandTarget::Override { hash, .. } => hashes.contains(hash),
+            CommandTarget::Ban(_) => false,
+        };
+        let registers = self.registers.lock();
+        let followers = registers.followers.iter().filter(|(target, _)| is_used(target));
+        let followed_versions: Vec<_> = followers.map(|(_, version)| *version).collect();
+        let mut matched = Vec::new();
+        for (target, active) in registers.active() {
+            let Some((key, _)) = &active.parameters else { continue };
+            let applies =
+                is_used(target) || followed_versions.contains(&registers.rows[target].version);
+            if applies || masks.contains(&digester.mask(key)) {
+                let overridden = active.to_override(target, &plan, now_ns);
+                matched
+                    .extend(overridden.map(|overridden| MatchedOverride { overridden, applies }));
+            }
+        }
+        matched
     }
 }
 
@@ -404,10 +428,24 @@ fn apply_override(
     let bucket = BucketId { rule_number: rule.rule_number(), hash: *hash };
     // A peer with another configuration may send a quota that is invalid here. The bucket then
     // keeps its parameters.
-    let _: Result<(), _> = set_quota(state, now_ns, bucket, quota.as_ref());
+    let until_ns = active.and_then(|active| active.until_ns);
+    let _: Result<(), _> = set_quota(state, now_ns, bucket, quota.as_ref(), until_ns);
 }
 
 impl ActiveEffect {
+    /// Returns `None` unless this is a running override of a rule that `plan` has.
+    fn to_override(&self, target: &CommandTarget, plan: &Plan, now_ns: u64) -> Option<Overridden> {
+        let CommandTarget::Override { rule, hash } = target else { return None };
+        if self.has_expired(now_ns) {
+            return None;
+        }
+        let rule = plan.rules().iter().find(|it| it.id() == *rule && it.parameters().is_some())?;
+        let (key, parameters) = self.parameters.clone()?;
+        let quota = parameters.quota(rule, *hash)?;
+        let limit = rule.label().to_owned();
+        Some(Overridden { key, limit, quota, for_ns: self.left_ns(now_ns) })
+    }
+
     /// The remaining duration. `None` means until an operator ends it.
     fn left_ns(&self, now_ns: u64) -> Option<u64> {
         self.until_ns.map(|until_ns| until_ns.saturating_sub(now_ns))

@@ -15,7 +15,8 @@ use crate::state::LimiterState;
 pub use blocks::BlockedKey;
 pub(crate) use blocks::{blocked_keys, end_blocks};
 pub use command::{
-    Banned, CommandEffect, CommandTarget, KeyParameters, OperatorCommand, Overridden,
+    Banned, CommandEffect, CommandTarget, KeyParameters, MatchedOverride, OperatorCommand,
+    Overridden,
 };
 pub(crate) use commands::ActiveCommands;
 pub(crate) use grant::end_returns;

@@ -8,14 +8,20 @@ use crate::plan::{Plan, Rule};
 use crate::state::LimiterState;
 
 /// See [`crate::Limiter::set_bucket_quota`].
+///
+/// `until_ns` only tells denied requests how long to wait. The caller ends the override.
 pub(crate) fn set_quota(
     state: &LimiterState,
     now_ns: u64,
     id: BucketId,
     quota: Option<&Quota>,
+    until_ns: Option<u64>,
 ) -> Result<(), QuotaError> {
     let plan = state.pin();
-    let own = compile(&plan, id, quota)?.map(Arc::new);
+    let own = match compile(&plan, id, quota)? {
+        Some(Allowance::Deny { .. }) => Some(Arc::new(Allowance::Deny { until_ns })),
+        other => other.map(Arc::new),
+    };
     let of_rule = plan.parameters_of(id).expect("`compile` accepts only a rule that counts");
     plan.lock(now_ns, id.hash).with(id, |shard, bucket| {
         if let Some((sync, old)) = state.sync.as_ref().zip(bucket.parameters()) {

@@ -331,7 +331,7 @@ fn first_plan_rule(plan_rules: &[Rule], at: RuleAt) -> usize {
 #[inline]
 pub(super) fn fixed(quota: &Quota) -> Option<&'static Allowance> {
     static UNLIMITED: Allowance = Allowance::Unlimited;
-    static DENY: Allowance = Allowance::Deny;
+    static DENY: Allowance = Allowance::Deny { until_ns: None };
     match quota {
         Quota::Unlimited => Some(&UNLIMITED),
         Quota::Deny => Some(&DENY),

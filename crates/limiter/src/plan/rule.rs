@@ -173,7 +173,7 @@ impl Rule {
         let yields_to_table = self.denies_in_overrides && self.at.override_index.is_some();
         self.always_counts = !yields_to_table
             && !self.has_named_plans
-            && !matches!(self.allowance, Allowance::Deny | Allowance::Unlimited);
+            && !matches!(self.allowance, Allowance::Deny { .. } | Allowance::Unlimited);
         self.suits_short_path =
             !self.is_remote && !self.is_queue() && self.lockout.is_none() && self.fixed.is_none();
     }

@@ -184,6 +184,19 @@ fn a_move_to_a_plan_whose_ticks_wrap_soon_keeps_the_usage() {
 }
 
 #[test]
+fn a_timed_deny_promises_nothing_to_a_key_whose_row_denies_too() {
+    let limit = Limit::new("l", hourly(10));
+    let limiter = start(plan(&limit, &[("off", Quota::Deny), ("own", Quota::Unlimited)]));
+    for (key, wait_s) in [("off", None), ("own", Some(3_600))] {
+        let request = Request::check(b"", key.as_bytes());
+        let deny =
+            Operation::Override { request, limit: "l", quota: Quota::Deny, for_ns: Some(HOUR) };
+        limiter.operate(START, &deny).unwrap();
+        assert_eq!(check(&limiter, START, key).retry_after.to_secs(), wait_s, "{key}");
+    }
+}
+
+#[test]
 fn a_plan_may_deny_or_admit_everything_and_an_operator_comes_first() {
     let limit = Limit::new("l", hourly(10));
     let limiter = start(plan(&limit, &[("off", Quota::Deny), ("own", Quota::Unlimited)]));

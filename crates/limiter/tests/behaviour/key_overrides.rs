@@ -1,7 +1,9 @@
 //! Key overrides: parameters that an operator sets for one bucket.
 
 use limiter::internals::{BucketId, Counted};
-use limiter::{Limit, Limiter, Quota, Rate, Reason, Request, Unmatched, Wait, WhenFull, Window};
+use limiter::{
+    Limit, Limiter, Operation, Quota, Rate, Reason, Request, Unmatched, Wait, WhenFull, Window,
+};
 
 use crate::support::{HOUR, SECOND, START, bounded, bucket, check, limiter, passes};
 
@@ -89,6 +91,29 @@ fn an_override_can_deny_or_exempt_a_key() {
     // The bucket kept its usage of four units, and one has refilled in 360 s.
     limiter.set_bucket_quota(START + 360 * SECOND, of_k, None).unwrap();
     assert_eq!(check(&limiter, START + 360 * SECOND, "k").remaining, Some(6));
+}
+
+/// Such a denial said that no wait would help.
+#[test]
+fn a_timed_deny_tells_how_long_to_wait() {
+    let limits = || vec![Limit::new("l", bucket(10, 10, HOUR))];
+    let (first, peer) = (limiter(limits()), limiter(limits()));
+    let request = Request::check(b"", b"k");
+    let for_ns = Some(30 * SECOND);
+    let deny =
+        Operation::Override { request: request.clone(), limit: "l", quota: Quota::Deny, for_ns };
+    first.operate(START, &deny).unwrap();
+    peer.merge_commands(START, first.commands_since(START, 0, 1).0);
+    for limiter in [first, peer] {
+        let now_ns = START + 10 * SECOND;
+        let verdict = check(&limiter, now_ns, "k");
+        assert_eq!((verdict.reason, verdict.retry_after.to_secs()), (Reason::Deny, Some(20)));
+        let why = limiter.why(now_ns, &request).unwrap();
+        assert_eq!(why.next.verdict.retry_after, verdict.retry_after);
+        assert_eq!(check(&limiter, START + 31 * SECOND, "k").retry_after.to_ms(), Some(1));
+        limiter.sweep(START + 31 * SECOND, 0);
+        assert!(check(&limiter, START + 31 * SECOND, "k").allowed);
+    }
 }
 
 #[test]

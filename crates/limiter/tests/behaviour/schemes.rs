@@ -149,6 +149,9 @@ fn an_override_of_a_listed_entry_reaches_the_key_under_a_mask_or_another_spellin
             stored[0].version += 2;
             limiter.merge_commands(START, stored);
             assert_eq!(served(&limiter, [bare]), [0], "{entry}");
+            let met = limiter.applied_rules(&Request::check(b"", bare.as_bytes())).unwrap();
+            let matched = limiter.matched_overrides(START, &[met[0].bucket.unwrap()], &[]);
+            assert!(matched.iter().any(|it| it.applies), "an explanation names it: {entry}");
             limiter.operate(START, &Operation::EndOverride { request, limit: "l" }).unwrap();
             assert_eq!(served(&limiter, [bare]), [8], "{entry}");
         }

@@ -11,7 +11,9 @@ impl<'p> RuleCheck<'p> {
         let (shard, uplink) = (&mut request.shards[self.shard], &request.state.uplink);
         self.bucket = shard.copy(self.bucket.id);
         let counts = self.counts_when_denied(request.intent);
-        if self.follow_operator() && (!counts || matches!(self.counting, Counting::Unlimited)) {
+        if self.follow_operator(shard.now.ns)
+            && (!counts || matches!(self.counting, Counting::Unlimited))
+        {
             return;
         }
         let parameters = self.bucket.parameters().expect("a rule with buckets counts");

@@ -223,7 +223,7 @@ impl UsageReader<'_> {
             return KeyReport { usage, period: None, former: Vec::new(), omissions: Vec::new() };
         };
         usage.standing = match bucket.record.own.as_deref().unwrap_or(rule.allowance_of(hash)) {
-            Allowance::Deny => KeyStanding::Denied,
+            Allowance::Deny { .. } => KeyStanding::Denied,
             Allowance::Unlimited => KeyStanding::Unlimited,
             Allowance::Counted(_) | Allowance::PerRequest => KeyStanding::Counted,
         };

@@ -92,10 +92,6 @@ impl Counting {
     fn is_unconditional(&self) -> bool {
         matches!(self, Self::Unlimited | Self::Blocked { denial: (Reason::Deny, _), .. })
     }
-
-    fn denied(limit: u64) -> Self {
-        Self::Blocked { limit, denial: (Reason::Deny, Wait::NEVER) }
-    }
 }
 
 impl<'p> RuleCheck<'p> {
@@ -105,7 +101,10 @@ impl<'p> RuleCheck<'p> {
         let counting = match (hash, &rule.allowance) {
             (Some(_), _) => Counting::Local,
             (None, Allowance::Unlimited) => Counting::Unlimited,
-            (None, _) => Counting::denied(rule.parameters().map_or(0, Parameters::capacity)),
+            (None, _) => Counting::Blocked {
+                limit: rule.parameters().map_or(0, Parameters::capacity),
+                denial: (Reason::Deny, Wait::NEVER),
+            },
         };
         // A rule check without a hash never opens its bucket.
         let id = BucketId { rule_number: rule.rule_number, hash: hash.unwrap_or_default() };

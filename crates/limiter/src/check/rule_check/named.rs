@@ -21,7 +21,7 @@ impl<'p> RuleCheck<'p> {
         }
         if intent.is_peek {
             self.copy_with_plan(shard);
-            if !self.follow_operator() {
+            if !self.follow_operator(shard.now.ns) {
                 self.find_share(shard);
             }
             return false;
@@ -73,7 +73,7 @@ impl<'p> RuleCheck<'p> {
     fn has_other_plan(&self) -> bool {
         let rule = self.matched.rule;
         self.bucket.id.rule_number != rule.rule_number
-            && !matches!(self.allowance, Allowance::Deny)
+            && !matches!(self.allowance, Allowance::Deny { .. })
             && !rule.leaves_out(self.bucket.id.hash)
     }
 

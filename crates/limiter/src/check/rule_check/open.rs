@@ -5,7 +5,7 @@ use crate::bucket::{Allowance, Parameters};
 use crate::check::explain::why::Counted;
 use crate::check::intent::Intent;
 use crate::counters::LimiterEvent;
-use crate::model::{Op, Terms};
+use crate::model::{Op, Reason, Terms, Wait};
 use crate::store::LockedShard;
 
 impl<'p> RuleCheck<'p> {
@@ -31,8 +31,8 @@ impl<'p> RuleCheck<'p> {
         let new_terms = self.terms(intent).filter(|terms| self.bucket.terms() != Some(*terms));
         match (self.allowance(), new_terms) {
             (Allowance::Unlimited, _) => self.counting = Counting::Unlimited,
-            (Allowance::Deny, _) if !self.counts_when_denied(intent) => {
-                self.counting = Counting::denied(0);
+            (&Allowance::Deny { until_ns }, _) if !self.counts_when_denied(intent) => {
+                self.counting = self.denied_until(shard.now.ns, until_ns);
             }
             // Such a request is answered by its own parameters, but leaves the bucket's alone.
             (_, Some(terms)) if !self.could_change(intent.op, terms) => {
@@ -100,7 +100,7 @@ impl<'p> RuleCheck<'p> {
                 self.detach(shard);
             }
         }
-        if self.follow_operator() {
+        if self.follow_operator(shard.now.ns) {
             return Counted::Nothing;
         }
         // The result describes the bucket as it is stored, before the request's parameters apply.
@@ -181,13 +181,25 @@ impl<'p> RuleCheck<'p> {
     /// Applies the `deny` or `unlimited` that an operator or the table gives this key. Returns
     /// whether there is one.
     #[inline]
-    pub(in crate::check) fn follow_operator(&mut self) -> bool {
-        self.counting = match self.allowance() {
-            Allowance::Deny => Counting::denied(0),
+    pub(in crate::check) fn follow_operator(&mut self, now_ns: u64) -> bool {
+        self.counting = match *self.allowance() {
+            Allowance::Deny { until_ns } => self.denied_until(now_ns, until_ns),
             Allowance::Unlimited => Counting::Unlimited,
             _ => return false,
         };
         true
+    }
+
+    /// The denial of a key whose `deny` ends at `until_ns`, if ever.
+    #[cold]
+    fn denied_until(&self, now_ns: u64, until_ns: Option<u64>) -> Counting {
+        let stays_denied = matches!(self.allowance, Allowance::Deny { .. });
+        let wait = match until_ns {
+            // An override that is due lasts until the next sweep, and a denial needs some wait.
+            Some(ns) if !stays_denied => Wait::from_ns(ns.saturating_sub(now_ns).max(1)),
+            _ => Wait::NEVER,
+        };
+        Counting::Blocked { limit: 0, denial: (Reason::Deny, wait) }
     }
 
     /// Whether a request with the parameters `terms` could change the bucket.
