@@ -227,3 +227,18 @@ fn an_unjudged_limit_is_flagged() {
         ])
     );
 }
+
+/// Every limit was called balanced.
+#[test]
+fn the_audit_names_the_overdraft_of_a_limit() {
+    for (overdraft, accuracy) in [(8, "overdraft"), (0, "balanced")] {
+        let node = Node::start(&Config::new(&format!("{RECORDED}overdraft = {overdraft}\n")));
+        assert_eq!(spend(&node, "alice", 1), 1);
+        let fixture = Arc::clone(node.fixture());
+        node.stop();
+        let text = run_in(fixture.folder(), &["audit", "audit"]).stdout;
+        assert!(text.contains(&format!("burst 100, overdraft {overdraft}; ")), "{text}");
+        let json = run_in(fixture.folder(), &["audit", "audit", "--json"]).stdout;
+        assert!(json.contains(&format!("\"{accuracy}\"")), "{json}");
+    }
+}

@@ -137,7 +137,10 @@ pub(super) struct AuditLimitReport {
     pub(super) rate_count: u64,
     pub(super) rate_period_ns: u64,
     pub(super) burst: u64,
+    /// `overdraft`, or `balanced` without one. Files of old releases can also have `fast`.
     pub(super) accuracy: &'static str,
+    #[serde(skip)]
+    pub(super) overdraft: u32,
     pub(super) shadow: bool,
     /// Whether the parameters varied. If so, the report has the most generous ones.
     pub(super) numbers_differ: bool,
@@ -308,7 +311,12 @@ impl AuditLimitReport {
             rate_count: parameters.count,
             rate_period_ns: parameters.period_ns,
             burst: parameters.burst,
-            accuracy: if parameters.fast { "fast" } else { "balanced" },
+            accuracy: match parameters.leeway.overdraft {
+                _ if parameters.fast => "fast",
+                0 => "balanced",
+                _ => "overdraft",
+            },
+            overdraft: parameters.leeway.overdraft,
             shadow: parameters.shadow,
             numbers_differ: limit.differs,
             keys: limit.keys,

@@ -226,14 +226,17 @@ fn write_incarnation(text: &mut String, incarnation: &IncarnationReport) {
 
 fn write_limit(text: &mut String, cluster: &ClusterReport, limit: &AuditLimitReport) {
     let rate = Rate { count: limit.rate_count, period_ns: limit.rate_period_ns };
+    let mode = match limit.accuracy {
+        "fast" => "fast".to_owned(),
+        _ => format!("overdraft {}", limit.overdraft),
+    };
     let _ = write!(
         text,
-        "limit {}{}: {}, burst {}, {}; {} {}, {}, {} units admitted",
+        "limit {}{}: {}, burst {}, {mode}; {} {}, {}, {} units admitted",
         limit.limit,
         if limit.shadow { " (shadow)" } else { "" },
         config::show_rate(rate),
         limit.burst,
-        limit.accuracy,
         limit.keys,
         if limit.keys == 1 { "key" } else { "keys" },
         display::count(limit.totals.spends, "record"),
