@@ -17,7 +17,7 @@ pub(super) struct Promise {
     pub(super) members: usize,
     /// `None` means that no ceiling is proven for this algorithm, or under faults.
     pub(super) proven: Option<u64>,
-    /// The line `at most` of `rlnode explain`, if it is a bound: the units that a key can get at once.
+    /// The line `worst case` of `rlnode explain`, if it is a bound: the units that a key can get at once.
     #[serde(skip)]
     pub(super) at_most: Option<u64>,
     /// The worst that the simulator's search has found. It searches with token buckets.
@@ -64,13 +64,15 @@ impl Promise {
         }
         let price = price(recording, rule, members);
         let [undisturbed, disturbed] = config::worst_overshoot(members, burst);
-        if is_disturbed {
-            return Some(Self { worst_found: disturbed, price, ..unbounded });
-        }
         let profile = profile(recording, members);
         let proven = profile.ceiling(rule.leeway(), rule.quota());
         let skips = !recording.cluster.waits_for_late_peers;
         let at_most = proven.map(|it| profile.most_at_once(rule.leeway(), burst, it, skips));
+        if is_disturbed {
+            // That bound allows for slow members, but not for missing ones.
+            let at_most = at_most.filter(|_| !recording.cluster.has_outages());
+            return Some(Self { at_most, worst_found: disturbed, price, ..unbounded });
+        }
         // One find stands for all small bursts, and the ceiling of the smallest is lower.
         let worst_found = undisturbed.min(proven.unwrap_or(u64::MAX));
         Some(Self { members, proven, at_most, worst_found, price, setting })

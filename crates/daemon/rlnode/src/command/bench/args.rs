@@ -56,7 +56,7 @@ pub(crate) struct BenchArgs {
           value_parser = value_parser!(u64).range(1..=1_000_000))]
     pub(super) speed: u64,
     /// How long a check may wait for the peers: up to 1s [default: what the cluster needs, as the
-    /// clients ask; with --throttle 8ms, as a gateway gets]
+    /// clients ask; with --throttle 8ms, as for a caller that sets no `max_wait`]
     #[arg(long, value_name = "TIME", value_parser = parse_wait_us,
           default_value_if("throttle", "true", "8ms"))]
     max_wait: Option<u32>,
@@ -79,7 +79,7 @@ pub(crate) struct BenchArgs {
 #[command(next_help_heading = "The verdict")]
 pub(super) struct ReportArgs {
     /// Most overshoot, in units or as a part of the burst such as 5% [default: the lowest figure
-    /// that `rlnode explain` gives, plus the price of an overdraft, and none of it may last]
+    /// that `rlnode explain --verbose` gives, plus what an overdraft adds, and none of it may last]
     #[arg(long, value_name = "BOUND", value_parser = parse_overshoot)]
     max_overshoot: Option<OvershootBound>,
     /// Most honest checks that may be denied; one key may lose ten times this part [default: 0.5%,

@@ -15,6 +15,16 @@ fn within(units: u64, recording: &Recording) -> Verdict {
     Verdict::of(recording, &Thresholds { overshoot, ..Thresholds::default() }).unwrap()
 }
 
+/// It said that no bound was proven, although that of `rlnode explain` allows for slow nodes.
+#[test]
+fn slow_nodes_leave_the_worst_case_as_it_is() {
+    let healthy = answered(local_test(LATE), LATE, 1);
+    for recording in [throttled(LATE), with_slow_node(healthy.clone(), "a", 6_000), healthy] {
+        let text = judged(&recording).to_string();
+        assert!(text.contains("a key gets at most 300 at once"), "{text}");
+    }
+}
+
 /// Under `--throttle`, such a limit held with any overshoot that did not last.
 #[test]
 fn every_report_gives_the_reason_and_the_remedy() {
