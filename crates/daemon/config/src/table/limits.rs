@@ -117,12 +117,12 @@ const QUOTA_REFUSED: &[(&str, &str)] = &[
     ),
     (
         "period",
-        "`period` is a part of the limit; write `limit = \"5 per 15m\"`, or for a calendar \
+        "`period` is a part of the limit; write it like `limit = \"5 per 15m\"`, or for a calendar \
          window `limit = \"1000 per calendar-month\"`",
     ),
     (
         "window",
-        "`window` is a part of the limit; write `limit = \"5 per 15m\"`, or for a calendar \
+        "`window` is a part of the limit; write it like `limit = \"5 per 15m\"`, or for a calendar \
          window `limit = \"1000 per calendar-month\"`",
     ),
     (

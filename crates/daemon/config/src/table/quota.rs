@@ -246,22 +246,26 @@ fn quota(
             problems.add(
                 &at,
                 format!(
-                    "`rate` is for buckets, and `{word}` takes a count per window; write `limit = \
-                     \"5 per 15m\"`, or `algorithm = \"token-bucket\"`"
+                    "`rate` is for buckets, and `{word}` takes a count per window; rename it to \
+                     `limit`, or write `algorithm = \"token-bucket\"`"
                 ),
             );
             None
         }
         QuotaSetting::Limit => {
             let word = algorithm.as_str();
-            problems.add(
-                &at,
-                format!(
-                    "`limit` is a count per window, and `{word}` takes a rate; write `rate = \
-                     \"5/15m\"`, or say how windows are counted: `algorithm = \"fixed-window\"`, \
-                     `\"sliding-window\"` or `\"sliding-log\"`"
-                ),
-            );
+            let remedy = match raw.limit.as_ref().map(|it| it.get_ref().per) {
+                Some(WindowPeriod::Calendar(_)) => {
+                    "a calendar window needs `algorithm = \"fixed-window\"`"
+                }
+                _ => {
+                    "rename it to `rate`, or say how windows are counted: `algorithm = \
+                     \"fixed-window\"`, `\"sliding-window\"` or `\"sliding-log\"`"
+                }
+            };
+            let message =
+                format!("`limit` is a count per window, and `{word}` takes a rate; {remedy}");
+            problems.add(&at, message);
             None
         }
     }
@@ -296,7 +300,7 @@ fn find_quota_setting(
     if let Some(burst) = section.name_span("burst").filter(|_| !has_rate) {
         let message = match algorithm.is_bucket() {
             true if !all.is_empty() => "`burst` has no effect without `rate`; drop it".into(),
-            true => "`burst` has no effect without `rate`; write `rate = \"10/s\"` as well (an \
+            true => "`burst` has no effect without `rate`; add one, such as `rate = \"10/s\"` (an \
                      override takes neither from its limit)"
                 .into(),
             false if algorithm == QuotaAlgorithm::Concurrency => {
@@ -668,10 +672,11 @@ mod tests {
         let cases = [
             (
                 format!("{fixed}rate = \"1/s\""),
-                "`fixed-window` takes a count per window; write `limit =",
+                "`fixed-window` takes a count per window; rename it to `limit`",
             ),
             (format!("{log}rate = \"1/s\"\nburst = 3"), "`sliding-log` takes a count per window"),
-            (minute.into(), "`token-bucket` takes a rate; write `rate = \"5/15m\"`"),
+            (minute.into(), "`token-bucket` takes a rate; rename it to `rate`"),
+            (day.into(), "takes a rate; a calendar window needs `algorithm = \"fixed-window\"`"),
             (format!("{leaky}{minute}"), "`leaky-bucket` takes a rate"),
             (
                 format!("{fixed}{minute}burst = 5"),
