@@ -29,9 +29,7 @@ fn a_reset_says_that_it_reaches_one_node_and_a_ban_or_override_reaches_all() {
     let reset = command(&nodes[0], "key reset ann --all");
     assert_eq!(reset.code, Some(0), "{reset:?}");
     let said = reset.stdout + &reset.stderr;
-    for name in ["own", "route"] {
-        assert!(said.contains(&format!("`{name}` has `per_node`, so this changed only")), "{said}");
-    }
+    assert!(said.contains("changed `own` and `route` only on the node that was asked"), "{said}");
     assert!(command(&nodes[0], "why / ann").stdout.contains("on this host only"));
 
     for words in ["key override bob --limit own --rate 3/day --for 1h", "key ban eve --for 1h"] {

@@ -25,7 +25,7 @@ fn a_key_command_that_misses_says_so_and_what_to_add() {
         ("reset ann", 0, "give --endpoint /in --attribute account=ann"),
         ("reset a;b", 0, "--attribute account='a;b'"),
         ("reset ann --limit ip", 1, "counts by `{ip}`"),
-        ("reset 2001:db8::/64", 0, "--attribute ip=2001:db8::\n"),
+        ("reset 2001:db8::/64", 0, "--attribute ip=2001:db8:: (--verbose shows 1 more)\n"),
         ("reset k --endpoint /in --attribute ip=2001:db8::/64", 0, "give one address"),
         ("grant k --units 1 --endpoint /in --attribute account=bob", 0, "has no usage"),
         ("refund k --endpoint /in --attribute account=bob", 0, "nothing changed"),
@@ -63,11 +63,37 @@ fn a_ban_names_every_limit_that_counts_by_an_attribute() {
     fs::write(fixture.folder().join("t.csv"), "key,rate\nacme,5/h\n").expect("a writable folder");
     let node = fixture.start();
     for key in ["acme", "stranger", "192.0.2.7"] {
-        let notes = command(&node, &format!("key ban {key}"), 0).stderr;
+        let notes = command(&node, &format!("key ban {key} --verbose"), 0).stderr;
         for note in ["reaches `ip`", "reaches `account`", "reaches `tenant`", "2 further limits"] {
             assert!(notes.contains(note), "{key}: {notes}");
         }
         assert!(!notes.contains("reaches `key`"), "{notes}");
+    }
+}
+
+/// A peek printed 14 hints, and a ban eight.
+#[test]
+fn a_command_gives_two_hints_unless_it_is_verbose() {
+    let limits = (0..7).map(|at| {
+        format!(
+            "[[limit]]\nname = 'a{at}'\nkey = '{{a{at}}}'\nrate = '9/h'\n\
+             [[limit]]\nname = 'e{at}'\nendpoint = '/{at}'\nrate = '9/h'\n"
+        )
+    });
+    let node = Node::start(&Config::new(&String::from_iter(limits)));
+    let peek = command(&node, "key peek acme", 0);
+    assert_eq!(peek.stdout, "no limit applies\n");
+    assert!(peek.stderr.contains("add --all") && peek.stderr.contains("a0=acme"), "{peek:?}");
+    for (line, all) in [("peek acme", 14), ("ban acme", 7), ("grant bob --units 1", 14)] {
+        let hints = |flag| {
+            let notes = command(&node, &format!("key {line}{flag}"), 0).stderr;
+            Vec::from_iter(
+                notes.lines().filter(|it| !it.contains("nothing changed")).map(str::to_owned),
+            )
+        };
+        let [_, last] = hints("").try_into().expect("two hints");
+        assert!(last.ends_with(&format!(" shows {} more)", all - 2)), "{last}");
+        assert_eq!(hints(" --verbose").len(), all, "{line}");
     }
 }
 

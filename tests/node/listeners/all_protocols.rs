@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 use testkit::resp::{RespClient, Value};
-use testkit::{Config, Listener, Node, NodeClient, check, wait_until};
+use testkit::{Config, Listener, Node, NodeClient, check, run, wait_until};
 
 use crate::grpc::{Descriptor, GrpcClient, call};
 
@@ -72,6 +72,28 @@ impl Client {
 
 pub(crate) fn node(config: Config) -> Node {
     Node::start(&config.listen("envoy = \"127.0.0.1:0\"\nredis = \"127.0.0.1:0\"\n"))
+}
+
+/// Its denials said that no wait would help.
+#[test]
+fn a_timed_deny_tells_every_caller_how_long_to_wait() {
+    const DAY_S: u64 = 86_400;
+    let node = node(Config::of_rate("100/h"));
+    let address = node.stream_path().display().to_string();
+    let deny = "key override ann --limit per-key --deny --for 1d --addr";
+    let ended = run(&Vec::from_iter(deny.split(' ').chain([address.as_str()])));
+    assert_eq!(ended.code, Some(0), "{ended:?}");
+    let assert_about_a_day = |seconds: u64| assert!((DAY_S / 2..=DAY_S).contains(&seconds));
+    for listener in Listener::ALL {
+        let answer = node.client(listener).decide(&check("", "ann"));
+        assert_about_a_day(answer.retry_after_ms.expect("a wait") / 1_000);
+    }
+    let reply = RespClient::connect(&node).line("RL.CHECK ann /").pairs();
+    assert_about_a_day(reply["retry_after_ms"].integer().unsigned_abs() / 1_000);
+    let response = node.connection().get("/v1/auth?endpoint=/&key=ann");
+    assert_about_a_day(response.header("retry-after").expect("a wait").parse().expect("seconds"));
+    let peek = run(&["key", "peek", "ann", "--addr", &address]).stdout;
+    assert!(peek.starts_with("per-key: denied by an operator's override for "), "{peek}");
 }
 
 /// KY-07: a key's bucket does not depend on the protocol.

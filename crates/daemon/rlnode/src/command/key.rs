@@ -9,8 +9,8 @@ use serde_json::{Map, Value, json};
 use super::Console;
 use super::check::{parse_positive_units, parse_units};
 use super::http_client::{READ_TIMEOUT, TargetArgs};
-use super::key_buckets::{BucketArgs, KeyOutcome, SelectedBuckets, SubjectArgs};
-use super::key_notes;
+use super::key_buckets::{BucketArgs, SelectedBuckets, SubjectArgs};
+use super::key_notes::{self, Notes};
 use crate::exit::Exit;
 
 /// A peek or a refund is a request, which no limit can have for itself.
@@ -31,6 +31,9 @@ const PATTERN_REFUSED: &str = "nothing changed, because the key looks like a pat
 pub(crate) struct KeyArgs {
     #[command(subcommand)]
     command: KeyCommand,
+    /// Print all hints, instead of the first two
+    #[arg(long, global = true, display_order = 100)]
+    verbose: bool,
 }
 
 #[derive(Debug, Subcommand)]
@@ -200,7 +203,13 @@ struct EndBlocks {
 impl KeyArgs {
     /// Sends the command to the node and prints the result.
     pub(crate) fn run(self, output: &mut Console<'_>) -> Exit {
-        let notes = &mut Vec::new();
+        // Nobody should repeat a grant or a refund to read its hints.
+        let way_to_all = match self.command {
+            KeyCommand::Grant(_) | KeyCommand::Refund(_) => "`rlnode key peek --verbose`",
+            _ => "--verbose",
+        };
+        let mut collected = Notes::default();
+        let notes = &mut collected;
         let result = match self.command {
             KeyCommand::Peek(bucket) => bucket.send_check("peek", Map::new(), notes),
             KeyCommand::Refund(Refund { selected, node, limit, cost, unit }) => {
@@ -232,7 +241,8 @@ impl KeyArgs {
         match result {
             Ok(text) => {
                 output.print_line(&text);
-                notes.iter().for_each(|note| output.print_error(note));
+                let hints = collected.hints.into_lines(self.verbose, way_to_all);
+                collected.effects.iter().chain(&hints).for_each(|note| output.print_error(note));
                 Exit::Success
             }
             Err(error) => {
@@ -255,17 +265,12 @@ fn duration_field(for_ns: Option<u64>) -> JsonFields {
 }
 
 impl NodeAccessArgs {
-    fn send(
-        self,
-        route: &str,
-        body: JsonFields,
-        notes: &mut Vec<String>,
-    ) -> Result<String, String> {
+    fn send(self, route: &str, body: JsonFields, notes: &mut Notes) -> Result<String, String> {
         let body = Value::Object(body);
         let answer: Value = self.target.operator()?.command(&format!("/v1/keys/{route}"), &body)?;
-        notes.extend(key_notes::of_no_change(route, &answer));
+        notes.effects.extend(key_notes::of_no_change(route, &answer));
         if let Some(key) = text(&body, "key") {
-            notes.extend(key_notes::of_ban(route, key, &answer));
+            notes.hints.add(key_notes::of_ban(route, key, &answer));
         }
         self.format_changes(route, &answer)
     }
@@ -305,7 +310,7 @@ impl ScopedBucketArgs {
         self,
         route: &str,
         more: JsonFields,
-        notes: &mut Vec<String>,
+        notes: &mut Notes,
     ) -> Result<String, String> {
         let AllBucketArgs { selected, node, all } = self.bucket;
         let operator = node.target.operator()?;
@@ -319,31 +324,24 @@ impl ScopedBucketArgs {
             buckets.further.clear();
         }
         let before = (route == "refund").then(peek).flatten();
-        let KeyOutcome { answer, notes: left_out } =
-            KeyOutcome::of(buckets, all, |body| match route {
-                "peek" => operator.post(&path, &body.into(), READ_TIMEOUT).map_err(|it| it.message),
-                _ => operator.command(&path, &body.into()),
-            })?;
-        notes.extend(left_out);
-        notes.extend(key_notes::of_last_plans(&answer));
-        notes.extend(before.and_then(|before| key_notes::of_refund(&before, &answer)));
+        let answer = buckets.send(all, notes, |body| match route {
+            "peek" => operator.post(&path, &body.into(), READ_TIMEOUT).map_err(|it| it.message),
+            _ => operator.command(&path, &body.into()),
+        })?;
+        notes.effects.extend(key_notes::of_last_plans(&answer));
+        notes.hints.add(key_notes::of_denial(&answer));
+        notes.effects.extend(before.and_then(|before| key_notes::of_refund(&before, &answer)));
         if node.json {
             return Ok(display::escaped_json(&answer.to_string()));
         }
         let details = answer.get("details").and_then(Value::as_array).cloned().unwrap_or_default();
         if details.is_empty() {
-            let reason = answer.get("reason").and_then(Value::as_str).unwrap_or("no limit");
-            return Ok(format!("no limit applies ({reason})"));
+            return Ok(format_uncounted(&answer));
         }
         Ok(details.iter().map(format_level).collect::<Vec<_>>().join("\n"))
     }
 
-    fn send(
-        self,
-        route: &str,
-        more: JsonFields,
-        notes: &mut Vec<String>,
-    ) -> Result<String, String> {
+    fn send(self, route: &str, more: JsonFields, notes: &mut Notes) -> Result<String, String> {
         self.send_unless(|_| Ok(()), route, more, notes)
     }
 
@@ -353,25 +351,26 @@ impl ScopedBucketArgs {
         refuse: impl FnOnce(&SelectedBuckets) -> Result<(), String>,
         route: &str,
         more: JsonFields,
-        notes: &mut Vec<String>,
+        notes: &mut Notes,
     ) -> Result<String, String> {
         let AllBucketArgs { selected, node, all } = self.bucket;
         let operator = node.target.operator()?;
         let mut buckets = selected.select(&operator, self.limit, all, notes)?;
         refuse(&buckets)?;
-        notes.extend(buckets.body.get("key").and_then(|key| key_notes::of_scheme(key.as_str()?)));
+        notes
+            .hints
+            .add(buckets.body.get("key").and_then(|key| key_notes::of_scheme(key.as_str()?)));
         buckets.body.extend(buckets.limit.take().map(|name| ("limit_name".into(), name.into())));
         buckets.body.extend(more);
         let path = format!("/v1/keys/{route}");
-        let outcome = KeyOutcome::of(buckets, all, |body| operator.command(&path, &body.into()))?;
-        notes.extend(key_notes::of_no_change(route, &outcome.answer));
-        notes.extend(outcome.notes);
-        node.format_changes(route, &outcome.answer)
+        let answer = buckets.send(all, notes, |body| operator.command(&path, &body.into()))?;
+        notes.effects.extend(key_notes::of_no_change(route, &answer));
+        node.format_changes(route, &answer)
     }
 }
 
 impl Ban {
-    fn send(self, notes: &mut Vec<String>) -> Result<String, String> {
+    fn send(self, notes: &mut Notes) -> Result<String, String> {
         let key = self.subject.key.as_deref().unwrap_or_default();
         let is_pattern = config::looks_like_pattern("{key}", &Request::check(b"", key.as_bytes()));
         refuse_pattern(is_pattern && !self.literal)?;
@@ -382,7 +381,7 @@ impl Ban {
 }
 
 impl OverrideArgs {
-    fn send(self, notes: &mut Vec<String>) -> Result<String, String> {
+    fn send(self, notes: &mut Notes) -> Result<String, String> {
         let Self { bucket, limit, parameters, burst, for_ns, literal } = self;
         let mut body = parameters.body();
         body.extend(burst.map(|burst| ("burst".to_owned(), burst.into())));
@@ -397,7 +396,7 @@ fn refuse_pattern(is_pattern: bool) -> Result<(), String> {
 }
 
 impl EndBlocks {
-    fn send(self, notes: &mut Vec<String>) -> Result<String, String> {
+    fn send(self, notes: &mut Notes) -> Result<String, String> {
         let body = json!({ "limit_name": self.limit });
         let answer = self.node.target.operator()?.command("/v1/keys/end-blocks", &body)?;
         let changed = super::number_field(&answer, "changed")?;
@@ -405,7 +404,9 @@ impl EndBlocks {
         if let remaining @ 1.. = super::number_field(&answer, "remaining")? {
             return Err(format!("{ended}, but not of {remaining} more; repeat the command"));
         }
-        notes.extend((changed == 0).then(|| "nothing changed: no key is blocked".to_owned()));
+        notes
+            .effects
+            .extend((changed == 0).then(|| "nothing changed: no key is blocked".to_owned()));
         Ok(if self.node.json { display::escaped_json(&answer.to_string()) } else { ended })
     }
 }
@@ -471,21 +472,34 @@ fn format_override(row: &Value) -> String {
     format!("{} in {limit}: {quota} {}", format_subject(row), format_expiry(row))
 }
 
+/// Formats the answer to a peek or a refund that has met no limit.
+fn format_uncounted(answer: &Value) -> String {
+    match (text(answer, "reason"), answer["retry_after_ms"].as_u64()) {
+        (Some("banned"), Some(ms)) => format!("banned for {}", display::duration_ms(ms)),
+        (Some("banned"), None) => "banned".to_owned(),
+        (Some("unmatched"), _) => "denied, because no limit applies".to_owned(),
+        _ => "no limit applies".to_owned(),
+    }
+}
+
 fn format_level(detail: &Value) -> String {
     let name = text(detail, "limit_name").unwrap_or_default();
     let number = |name| detail.get(name).and_then(Value::as_u64);
     match (number("remaining"), number("limit"), number("retry_after_ms")) {
         // Such a denial has read no bucket, so its `remaining` says nothing about the usage.
+        (.., Some(ms)) if text(detail, "reason") == Some("deny") => {
+            format!("{name}: denied by an operator's override for {}", display::duration_ms(ms))
+        }
         _ if text(detail, "reason") == Some("deny") => {
             format!(
-                "{name}: denied whatever is left, by `deny` or a missing attribute; see `rlnode why`"
+                "{name}: denied by an operator's override, the file's `deny` or a missing attribute"
             )
         }
         _ if text(detail, "reason") == Some("full") => {
             format!("{name}: denied whatever is left, because the memory is full")
         }
         (Some(left), Some(limit), _) if text(detail, "reason") == Some("isolated") => {
-            format!("{name}: {left} of {limit} left while the node is isolated; see `rlnode why`")
+            format!("{name}: {left} of {limit} left while the node is isolated")
         }
         (Some(left), Some(limit), Some(retry)) if retry > 0 => {
             format!("{name}: {left} of {limit} left, the next in {}", display::duration_ms(retry))

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::path::Path;
 
 use clap::Args;
-use compact::SortedSet;
+use compact::{CompactSort, SortedSet};
 use config::HostContext;
 use config::display::{count, escaped};
 use limiter::internals::{ATTRIBUTES_MAX, Rule};
@@ -16,7 +16,7 @@ use server::report::limits::LimitsJson;
 
 use super::check::parse_attribute;
 use super::http_client::{Operator, READ_TIMEOUT};
-use super::key_notes::{self, flags};
+use super::key_notes::{self, Notes, flags};
 use super::key_target::KeyTarget;
 
 /// The caller that a command is about.
@@ -63,7 +63,7 @@ impl BucketArgs {
         operator: &Operator,
         mut limit: Option<String>,
         is_all: bool,
-        notes: &mut Vec<String>,
+        notes: &mut Notes,
     ) -> Result<SelectedBuckets, String> {
         let Self { subject, endpoint, attributes } = self;
         let given = attributes.len();
@@ -80,7 +80,7 @@ impl BucketArgs {
             (None, _) => {}
             (Some(Err(error)), _) if has_ip => return Err(error),
             (Some(Err(error)), _) => {
-                notes.push(format!(
+                notes.effects.push(format!(
                     "the key is sent as it is, because the limits are unknown: {error}"
                 ));
             }
@@ -91,7 +91,7 @@ impl BucketArgs {
                 if has_ip {
                     target = with_address_for(target, &plan, rule)?;
                 }
-                notes.extend(target.shared_network(rule).map(|network| {
+                notes.effects.extend(target.shared_network(rule).map(|network| {
                     format!("this covers all addresses of {network} that share the bucket")
                 }));
                 further = aim_by_usage(&mut target, (&plan, rule), operator, is_all, notes)?;
@@ -108,7 +108,7 @@ impl BucketArgs {
         }
         if limit.is_none() && target.key.contains('/') && target.attributes.len() > given {
             let note = "a network stands for its first address; for all its buckets, add --limit and --all";
-            notes.push(note.to_owned());
+            notes.hints.add([note.to_owned()]);
         }
         let looks_like_pattern = config::looks_like_pattern(&template, &target.to_request());
         Ok(SelectedBuckets { body: to_body(&target), limit, further, looks_like_pattern })
@@ -137,7 +137,7 @@ fn aim_by_usage(
     (plan, rule): (&Plan, &Rule),
     operator: &Operator,
     is_all: bool,
-    notes: &mut Vec<String>,
+    notes: &mut Notes,
 ) -> Result<Vec<LeftOutRule>, String> {
     target.fill_from_path(plan, rule);
     let template = plan.limits()[rule.at().limit].key();
@@ -156,7 +156,7 @@ fn aim_by_usage(
     }
     if let Some(mut other) = target.other_reading(template) {
         if let Some(further) = other.aim(plan, rule, is_all).ok().filter(|_| has_usage(&other)) {
-            notes.push(format!(
+            notes.effects.push(format!(
                 "the key is read as a row of `rlnode top`, for `{}`",
                 escaped(&other.key)
             ));
@@ -164,7 +164,9 @@ fn aim_by_usage(
             return Ok(further);
         }
         let key = escaped(&other.key);
-        notes.push(format!("the key is sent as it is; for the row of `rlnode top`, give `{key}`"));
+        notes
+            .hints
+            .add([format!("the key is sent as it is; for the row of `rlnode top`, give `{key}`")]);
     }
     target.aim(plan, rule, is_all)
 }
@@ -189,73 +191,77 @@ fn limits_of(operator: &Operator) -> Result<Plan, String> {
     Ok(config.map_err(|errors| errors.to_string())?.plan)
 }
 
-/// The outcome of a command for the buckets of one key.
-pub(super) struct KeyOutcome {
-    /// The node's response. With `--all`, it sums up all responses.
-    pub(super) answer: Value,
-    /// One line for each limit or override that the command did not reach.
-    pub(super) notes: Vec<String>,
-}
-
-impl KeyOutcome {
-    /// Sends `body`. If `is_all`, this sends it again for each further bucket.
+impl SelectedBuckets {
+    /// Sends the body, and notes the limits that it does not reach. If `is_all`, this sends it again
+    /// for each further bucket, and returns the sum of the responses.
     ///
     /// # Errors
     /// The first request has failed.
-    pub(super) fn of(
-        SelectedBuckets { body, mut further, .. }: SelectedBuckets,
+    pub(super) fn send(
+        self,
         is_all: bool,
+        notes: &mut Notes,
         send: impl Fn(Map<String, Value>) -> Result<Value, String>,
-    ) -> Result<Self, String> {
+    ) -> Result<Value, String> {
+        let Self { body, mut further, .. } = self;
         let mut answer = send(body.clone())?;
         let mut others = LeftOutJson::deserialize(&answer).unwrap_or_default();
         further.retain(|it| others.left_out.iter().all(|named| named.limit_name != it.limit_name));
         others.left_out.extend(further);
-        let mut notes = Vec::new();
+        let mut unreached = Vec::new();
         let mut per_node = SortedSet::from_iter(std::mem::take(&mut others.per_node));
         others.left_out.retain(|rule| {
-            let why = match &rule.reached_by {
-                Some(by) if is_all => {
-                    let mut body = body.clone();
-                    body.insert("endpoint".into(), json!(by.endpoint));
-                    body.insert("attributes".into(), json!(by.attributes));
-                    // A peek takes no limit.
-                    if answer.get("changed").is_some() {
-                        body.entry("limit_name").or_insert(json!(rule.limit_name));
-                    }
-                    match send(body) {
-                        Ok(more) => {
-                            add(&mut answer, &more, &rule.limit_name);
-                            let reached = LeftOutJson::deserialize(&more).unwrap_or_default();
-                            per_node.extend(reached.per_node);
-                            return false;
-                        }
-                        Err(error) => error,
-                    }
-                }
-                _ => remedy(rule),
+            let name = escaped(&rule.limit_name);
+            let Some(by) = rule.reached_by.as_ref().filter(|_| is_all) else {
+                unreached.push(format!("left out `{name}`: {}", remedy(rule)));
+                return true;
             };
-            notes.push(format!("left out `{}`: {why}", escaped(&rule.limit_name)));
-            true
+            let mut body = body.clone();
+            body.insert("endpoint".into(), json!(by.endpoint));
+            body.insert("attributes".into(), json!(by.attributes));
+            // A peek takes no limit.
+            if answer.get("changed").is_some() {
+                body.entry("limit_name").or_insert(json!(rule.limit_name));
+            }
+            match send(body) {
+                Ok(more) => {
+                    add(&mut answer, &more, &rule.limit_name);
+                    per_node.extend(LeftOutJson::deserialize(&more).unwrap_or_default().per_node);
+                    false
+                }
+                Err(error) => {
+                    notes.effects.push(format!("left out `{name}`: {error}"));
+                    true
+                }
+            }
         });
+        if !per_node.is_empty() {
+            let names = Vec::from_iter(per_node.iter().map(|name| format!("`{}`", escaped(name))));
+            notes.effects.push(format!(
+                "because of `per_node`, this changed {} only on the node that was asked; repeat it on the others",
+                names.join(" and ")
+            ));
+        }
+        notes.hints.add(key_notes::of_address(&body));
         let more = others.more_left_out.map(|more| count(more, "more limit"));
-        notes.extend(more.map(|more| format!("left out {more}; name one with --limit")));
+        unreached.extend(more.map(|more| format!("left out {more}; name one with --limit")));
+        notes.hints.add(unreached);
         let key = body.get("key").and_then(Value::as_str).unwrap_or_default();
-        notes.extend(others.by_attribute.iter().map(|rule| {
+        // An address most likely means a limit by address, and any other key does not.
+        let is_address = key.parse::<Network>().is_ok();
+        others
+            .by_attribute
+            .compact_sort_by_key(|it| it.key_template.contains("{ip}") != is_address);
+        notes.hints.add(others.by_attribute.iter().map(|rule| {
             let remedy = key_notes::by_attribute(rule, key).unwrap_or_else(|| remedy(rule));
             format!("`{}` can deny this caller too: {remedy}", escaped(&rule.limit_name))
         }));
-        notes.extend(per_node.iter().map(|name| {
-            let name = escaped(name);
-            format!("`{name}` has `per_node`, so this changed only the node that was asked; repeat it on the others")
-        }));
-        notes.extend(key_notes::of_address(&body));
         if let Some(fields) = answer.as_object_mut()
             && (fields.contains_key("left_out") || !others.left_out.is_empty())
         {
             fields.insert("left_out".into(), json!(others.left_out));
         }
-        Ok(Self { answer, notes })
+        Ok(answer)
     }
 }
 

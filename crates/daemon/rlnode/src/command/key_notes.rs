@@ -6,7 +6,25 @@ use serde::Deserialize;
 use serde_json::{Map, Value};
 use server::report::customers::{LeftOutJson, LeftOutRule, ReachedBy};
 
+use super::hints::Hints;
 use super::key_target::placeholders;
+
+/// What a command prints after its answer.
+#[derive(Debug, Default)]
+pub(super) struct Notes {
+    /// Where the command has done something else than its answer suggests. None is ever hidden.
+    pub(super) effects: Vec<String>,
+    pub(super) hints: Hints,
+}
+
+/// Points to `rlnode why` if a peek cannot say why a limit denies the key.
+pub(super) fn of_denial(answer: &Value) -> Option<String> {
+    let mut details = answer["details"].as_array().into_iter().flatten();
+    let is_unclear = |it: &Value| {
+        it["reason"] == "isolated" || (it["reason"] == "deny" && it["retry_after_ms"].is_null())
+    };
+    details.any(is_unclear).then(|| "`rlnode why ENDPOINT KEY` names the cause".to_owned())
+}
 
 /// Explains an `answer` to the command `route` that reports no change.
 pub(super) fn of_no_change(route: &str, answer: &Value) -> Option<String> {

@@ -27,6 +27,7 @@ mod exact_text;
 pub(crate) mod explain;
 mod explain_terms;
 mod fleet_text;
+mod hints;
 mod http_client;
 mod https;
 #[cfg(feature = "lab")]
