@@ -126,7 +126,10 @@ fn why_tells_the_denials_of_a_customer_from_those_of_crawlers() {
     assert!(direct.stdout.contains("the whole text as its key"), "{direct:?}");
     for (words, part) in [
         ("--key 192.0.2.1 --attribute host=Example.com:443", "1 anonymous deny"),
-        ("/ -A Firefox", "none found the list is complete"),
+        (
+            "/ -A Firefox",
+            "none found the search had no address; give the caller's with --ip the list is complete",
+        ),
         ("/ -A Code/1.9", "`agent` matches the entry `Code`"),
         ("/ -A Code/1.9", "none of the caller's own all callers share these buckets"),
         ("/api -H Authorization:abc", "2 api limit"),

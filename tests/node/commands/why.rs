@@ -3,7 +3,7 @@
 use std::fs;
 
 use serde_json::{Value, json};
-use testkit::{Config, Fixture, Node, run_in};
+use testkit::{Config, Fixture, Node, run, run_in};
 
 use super::customers::command;
 
@@ -103,9 +103,45 @@ fn it_foretells_each_status() {
     for (target, headers, status) in requests {
         let flags: Vec<_> = headers.iter().map(|(name, it)| format!(" -H {name}:{it}")).collect();
         let text = command(&node, &format!("why {target}{}", flags.concat()), 0).stdout;
-        assert!(text.contains(&format!("\nstatus {status}: ")), "{text}");
+        assert!(text.starts_with(&format!("status {status}: ")), "{text}");
         assert_eq!(forward(&node, target, headers), status, "{text}");
     }
+}
+
+/// It blamed the limit, so the reader searched the file in vain.
+#[test]
+fn it_begins_with_an_operators_override() {
+    let limits = "[request]\nkey = 'header:Authorization'\n\
+                  [[limit]]\nname = 'api'\nendpoint = '/api'\nrate = '100/min'\nmissing = 'deny'\n";
+    let node = Node::start(&Config::new(limits));
+    let head = |words: &str| {
+        let text = command(&node, &format!("why {words}"), 0).stdout;
+        Vec::from_iter(text.lines().take(2)).join("\n")
+    };
+    for (flags, quota, end) in [
+        ("--deny --for 30d", "deny", "it ends in "),
+        ("--rate 1/h --for 30d", "1/h burst 1", "it ends in "),
+        ("--rate 900/min", "900/min burst 900", "it lasts until"),
+        ("--unlimited", "unlimited", "it lasts until"),
+        ("--deny", "deny", "it lasts until"),
+    ] {
+        command(&node, &format!("key override acme --limit api {flags}"), 0);
+        let named = format!(": an operator has set this key to `{quota}` in `api`; {end}");
+        for words in ["/api acme", "/api -H Authorization:acme", "--key acme"] {
+            assert!(head(words).contains(&format!("override{named}")), "{}", head(words));
+        }
+        assert!(head("/other acme").contains(&format!("override for other requests{named}")));
+        assert!(!head("/api bob").contains("override"));
+    }
+    assert!(head("/api acme").contains("(deny): an operator's override denies the key"));
+    let port = format!("http://{}", node.http());
+    let stranger = run(&["why", "/api", "acme", "--addr", &port]).stdout;
+    assert!(stranger.contains("the file or an operator's") && !stranger.contains("has set"));
+
+    command(&node, "key end-override acme --limit api", 0);
+    assert!(!head("/api acme").contains("override"));
+    command(&node, "key ban acme", 0);
+    assert!(head("--key acme").starts_with("ban: the key is banned by an operator"));
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::error::Error;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use config::display::escaped;
 use limiter::internals::ATTRIBUTES_MAX;
 use limiter::{Limiter, StoreConfig};
 use serde_json::json;
@@ -20,15 +21,19 @@ use serving::node::{Node, NodeReadiness};
 
 use super::check::parse_attribute;
 use super::costs::CostArgs;
+use super::hints::Hints;
 use super::http_client::{FLEET_TIMEOUT, Operator, READ_TIMEOUT, TargetArgs, percent_encoded};
 use super::why_curl::CurlArgs;
 use super::why_denials_text::format_history;
-use super::why_text::{format_decision, format_why};
+use super::why_text::{format_ban_and_overrides, format_decision, format_why};
 use super::{Console, load_config};
 use crate::exit::Exit;
 
 const LITERAL_KEY: &str = "note: this explains a direct check with the whole text as its key; for a \
-                           gateway's request, type `rlnode why URL -H 'Authorization: ...'`\n";
+                           gateway's request, type `rlnode why URL -H 'Authorization: ...'`";
+const NO_ADDRESS: &str = "the search had no address; give the caller's with --ip";
+const NO_KEY: &str = "limits that count by key were searched only for this address; if the caller \
+                      has an API key, give --key too";
 
 /// Show why a request is allowed or denied, and find past denials
 #[derive(Debug, Args)]
@@ -56,6 +61,9 @@ pub(crate) struct WhyArgs {
     /// Print the node's JSON response
     #[arg(long)]
     json: bool,
+    /// Also show the replication of each bucket, the peers, and all hints
+    #[arg(long)]
+    verbose: bool,
 }
 
 impl WhyArgs {
@@ -81,18 +89,26 @@ impl WhyArgs {
         if self.json {
             return Ok(serde_json::to_string_pretty(&why)?);
         }
-        let mut text = format_why(&why, clock::unix_ms());
+        let text = format_why(&why, clock::unix_ms(), self.verbose);
+        let mut hints = Hints::default();
         // A direct check keeps the scheme in its key, so this bucket may not be the one that is meant.
         if self.key.as_deref().is_some_and(has_scheme) {
-            text.insert_str(0, LITERAL_KEY);
+            hints.add([LITERAL_KEY.to_owned()]);
         }
+        let search = self.search_for(question);
         let denials = if why.may_find_denials {
-            self.denials_for(question, &operator)
+            find_denials(&operator, &search)
         } else {
             Err("only an operator can ask for them".into())
         };
-        let not_shown = |cause| format!("denials of the last week: not shown; {cause}");
-        Ok(format!("{text}\n{}", denials.unwrap_or_else(not_shown)))
+        let history = match denials {
+            Ok(denials) => self.format_denials(&denials, &search, hints),
+            Err(cause) => {
+                let hints = self.lines_of(hints);
+                format!("{hints}denials of the last week: not shown; {cause}")
+            }
+        };
+        Ok(format!("{text}\n{history}"))
     }
 
     fn explain_by_file(&self, question: &Question, file: &Path) -> Result<String, Box<dyn Error>> {
@@ -100,30 +116,20 @@ impl WhyArgs {
         if self.json {
             return Ok(serde_json::to_string_pretty(&why)?);
         }
-        let text = format_decision(&why);
+        let text = format_decision(&why, self.verbose);
         let masks =
             if text.contains("masked-") { ", and with masks that no node knows" } else { "" };
-        Ok(format!("{}, without any usage{masks}\n{text}", file.display()))
+        Ok(format!("{text}decided by {}, without any usage{masks}", file.display()))
     }
 
-    fn denials_for(&self, question: Question, operator: &Operator) -> Result<String, String> {
-        let search = match question {
-            Question::Check(_) => self.search_by_values(),
-            Question::Forwarded(it) => {
-                // The example address would rule out the limits for other networks.
-                let address = self.curl.ip.map(|it| it.to_string()).unwrap_or_default();
-                DenialSearch {
-                    request: Some(RequestJson { address, ..it }),
-                    ..DenialSearch::default()
-                }
-            }
-        };
-        let text = format_history(&find_denials(operator, &search)?);
-        if search.request.is_some() && self.curl.ip.is_none() {
-            let text = text.trim_end();
-            return Ok(format!("{text}\nthe search had no address; give the caller's with --ip"));
+    fn search_for(&self, question: Question) -> DenialSearch {
+        let Question::Forwarded(request) = question else { return self.search_by_values() };
+        // The example address would rule out the limits for other networks.
+        let address = self.curl.ip.map(|it| it.to_string()).unwrap_or_default();
+        DenialSearch {
+            request: Some(RequestJson { address, ..request }),
+            ..DenialSearch::default()
         }
-        Ok(text)
     }
 
     fn list_denials(&self) -> Result<String, Box<dyn Error>> {
@@ -133,17 +139,44 @@ impl WhyArgs {
                         --key, --ip or --attribute"
                 .into());
         }
-        let denials = find_denials(&self.target.operator()?, &search)?;
+        let operator = self.target.operator()?;
+        let denials = find_denials(&operator, &search)?;
         if self.json {
             return Ok(serde_json::to_string_pretty(&denials)?);
         }
-        let text = format_history(&denials);
-        if search.key.is_empty() && search.attributes.contains_key("ip") {
-            let hint = "limits that count by key were searched only for this address; if the \
-                        caller has an API key, give --key too";
-            return Ok(format!("{}\n{hint}", text.trim_end()));
+        let history = self.format_denials(&denials, &search, Hints::default());
+        Ok(ban_and_overrides(&operator, &search) + &history)
+    }
+
+    /// Formats the `denials` that `search` has found, with hints on what it has missed.
+    fn format_denials(
+        &self,
+        denials: &DenialsJson,
+        search: &DenialSearch,
+        mut hints: Hints,
+    ) -> String {
+        if !denials.missing.is_empty() {
+            let names = Vec::from_iter(denials.missing.iter().map(|it| escaped(it))).join("` or `");
+            let values = if denials.missing.len() == 1 { "that value" } else { "those values" };
+            hints.add([format!(
+                "not searched: the limits that count by `{names}`; give {values} too"
+            )]);
         }
-        Ok(text)
+        hints.add(denials.left_out.iter().map(|name| {
+            let name = escaped(name);
+            format!("left out: `{name}` has denied other requests of this caller; give fewer values to list them")
+        }));
+        if search.request.is_some() && self.curl.ip.is_none() {
+            hints.add([NO_ADDRESS.to_owned()]);
+        }
+        if search.key.is_empty() && search.attributes.contains_key("ip") {
+            hints.add([NO_KEY.to_owned()]);
+        }
+        format_history(denials, &self.lines_of(hints))
+    }
+
+    fn lines_of(&self, hints: Hints) -> String {
+        hints.into_lines(self.verbose, "--verbose").into_iter().map(|line| line + "\n").collect()
     }
 
     fn search_by_values(&self) -> DenialSearch {
@@ -179,12 +212,8 @@ impl WhyArgs {
             let given = self.attributes.len();
             return Err(format!("there are {given} attributes; give {ATTRIBUTES_MAX} at most"));
         }
-        let mut query =
-            format!("endpoint={}&key={}", percent_encoded(endpoint), percent_encoded(key));
-        for (name, value) in &self.attributes {
-            let (name, value) = (percent_encoded(name), percent_encoded(value));
-            query.push_str(&format!("&attr.{name}={value}"));
-        }
+        let attributes = self.attributes.iter().map(|(name, value)| (name, value));
+        let mut query = check_query(endpoint, key, attributes);
         for (unit, cost) in self.costs.to_costs()? {
             let unit = percent_encoded(&String::from_utf8_lossy(unit));
             query.push_str(&format!("&cost.{unit}={cost}"));
@@ -224,6 +253,31 @@ impl Question {
             }
         })
     }
+}
+
+fn check_query<'a>(
+    endpoint: &str,
+    key: &str,
+    attributes: impl Iterator<Item = (&'a String, &'a String)>,
+) -> String {
+    let mut query = format!("endpoint={}&key={}", percent_encoded(endpoint), percent_encoded(key));
+    for (name, value) in attributes {
+        query.push_str(&format!("&attr.{}={}", percent_encoded(name), percent_encoded(value)));
+    }
+    query
+}
+
+/// Formats the ban and the overrides that the caller of `search` has now.
+fn ban_and_overrides(operator: &Operator, search: &DenialSearch) -> String {
+    // A check needs a key. In a limit by an attribute, an operator gives that value in its place.
+    let key = match search.attributes.values().next() {
+        Some(value) if search.key.is_empty() => value,
+        _ => &search.key,
+    };
+    let query = check_query(&search.endpoint, key, search.attributes.iter());
+    // A search accepts values that no check can have, and those have no ban or override.
+    let why = Question::Check(query).ask_node(operator);
+    why.map(|why| format_ban_and_overrides(&why)).unwrap_or_default()
 }
 
 fn has_scheme(key: &str) -> bool {

@@ -164,8 +164,8 @@ impl fmt::Display for CurlError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Url => f.write_str(
-                "give a URL that begins with `http://`, `https://` or `/`, or an endpoint and a \
-                 key; `--key KEY` alone lists past denials",
+                "to see why a key is denied, type `rlnode why --key KEY`; for one request, give an \
+                 endpoint and a key, or a URL that begins with `http://`, `https://` or `/`",
             ),
             Self::Header(number) => {
                 write!(f, "header {number} is malformed; write it as `NAME: VALUE`")

@@ -13,8 +13,8 @@ use super::top::explain_reasons;
 /// After a rolling restart, every member has a gap. The latest ones matter most.
 const GAPS_SHOWN: usize = 5;
 
-/// Formats the runs of denials, and what the list may lack.
-pub(super) fn format_history(history: &DenialsJson) -> String {
+/// Formats the runs of denials, the lines of `hints`, and what the list may lack.
+pub(super) fn format_history(history: &DenialsJson, hints: &str) -> String {
     let ago = |ms: u64| format!("{} ago", whole_seconds(history.now_ms.saturating_sub(ms)));
     let nodes = display::count(history.nodes.len(), "node");
     let mut text = format!("denials of the last week on {nodes}:");
@@ -36,16 +36,7 @@ pub(super) fn format_history(history: &DenialsJson) -> String {
         text.push_str("all callers share these buckets, so the denials may be those of others:");
         text.push_str(&table(&shared));
     }
-    for name in history.left_out.iter().map(|it| escaped(it)) {
-        let _ = writeln!(
-            text,
-            "left out: `{name}` has denied other requests of this caller; give fewer values to list them"
-        );
-    }
-    for name in history.missing.iter().map(|it| escaped(it)) {
-        let _ =
-            writeln!(text, "not searched: the limits that count by `{name}`; give that value too");
-    }
+    text.push_str(hints);
     let list = if history.missing.is_empty() { "the list" } else { "apart from those, the list" };
     let _ = match history.complete_since_ms {
         None => writeln!(text, "** the list is incomplete:"),

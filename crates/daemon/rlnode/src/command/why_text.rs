@@ -7,62 +7,73 @@ use server::report::why::{
     AppliedWhy, BucketWhy, ClusterWhy, CustomerWhy, LimitOfWhy, LockoutWhy, NextWhy, PlanWhy,
     RuleWhy, WhyJson,
 };
-use server::report::why_ban::BanWhy;
+use server::report::why_ban::{BanWhy, OverrideWhy};
 
 use super::cluster_text::format_peer;
 use super::exact_text::format_voters;
 use super::why_request_text::{format_event, format_request, format_response, format_scope};
 
-/// Formats the next decision, each limit with its bucket, the peers and the node. `unix_ms` is the
-/// current time on this host.
-pub(super) fn format_why(why: &WhyJson, unix_ms: u64) -> String {
+/// Clocks that differ by less count as equal, because the request itself takes time.
+const SKEW_TOLERANCE_MS: u64 = 100;
+
+/// Formats the next decision, each limit with its bucket, and the node. Peers and clocks appear only if
+/// they may be the cause, or if the reader asks. `unix_ms` is the current time on this host.
+pub(super) fn format_why(why: &WhyJson, unix_ms: u64, is_verbose: bool) -> String {
+    let mut text = format_decision(why, is_verbose);
     let stale = match why.freshness.as_str() {
         "stale" => format!(" for {}", display::duration_ms(u64::from(why.stale_ms))),
         _ => String::new(),
     };
-    let mut text = format!("node {}: {}, {}{stale}\n", why.node, why.readiness, why.freshness);
-    text.push_str(&format_decision(why));
-    if let Some(cluster) = &why.cluster {
+    let _ = writeln!(text, "node {}: {}, {}{stale}", why.node, why.readiness, why.freshness);
+    let applied = || why.limits.iter().filter_map(|limit| limit.applied.as_ref());
+    if let Some(cluster) = &why.cluster
+        && (is_verbose || why.freshness != "synced" || applied().any(lacks_share))
+    {
         text.push_str(&format_cluster(cluster));
     }
-    text.extend(why.exact.iter().map(|it| format_voters(it, unix_ms)));
-    let _ = writeln!(
-        text,
-        "configuration: read {} ago",
-        display::duration_ms(why.configuration_age_ms)
-    );
-    if let Some(now_ms) = why.now_ms {
-        let _ = writeln!(
-            text,
-            "clock: {}; only window algorithms use it",
-            format_clock_skew(now_ms, unix_ms)
-        );
+    if is_verbose || applied().any(|it| it.exact) {
+        text.extend(why.exact.iter().map(|it| format_voters(it, unix_ms)));
+    }
+    if is_verbose {
+        let age = display::duration_ms(why.configuration_age_ms);
+        let _ = writeln!(text, "configuration: read {age} ago");
+    }
+    if let Some(now_ms) = why.now_ms
+        && (is_verbose || now_ms.abs_diff(unix_ms) > SKEW_TOLERANCE_MS)
+    {
+        let skew = format_clock_skew(now_ms, unix_ms);
+        let _ = writeln!(text, "clock: {skew}; only window algorithms use it");
     }
     text
 }
 
 /// Formats the next decision and each limit, which need no running node.
-pub(super) fn format_decision(why: &WhyJson) -> String {
+pub(super) fn format_decision(why: &WhyJson, is_verbose: bool) -> String {
     let request = why.request.as_ref();
     let is_exempt = request.is_some_and(|it| it.readings.iter().all(|reading| reading.exempt));
     let answer = match (&why.next, request.and_then(|it| it.fault.as_ref())) {
         (None, _) => "no answer, the node is starting".into(),
         (_, Some(fault)) => fault.clone(),
         _ if is_exempt => "allowed by [allow], before any limit".into(),
-        (Some(next), None) => format_next_check(next, &why.limits),
+        (Some(next), None) => format_next_check(next, why),
     };
     let mut text = match request.and_then(|it| it.status) {
         Some(status) => format!("status {status}: {answer}\n"),
         None => format!("next check: {answer}\n"),
     };
     text.extend(why.ban.as_ref().map(format_ban));
+    for it in &why.overrides {
+        let scope = if it.applies { "" } else { " for other requests" };
+        text.push_str(&format_override(it, scope));
+    }
     if let Some(fault) = request.and_then(|it| it.shadow_fault.as_ref()) {
         let _ = writeln!(text, "** it would get 400 once the shadow limits are enforced: {fault}");
     }
     text.extend(request.map(format_request));
+    let shown = ShownRows { in_cluster: why.cluster.is_some(), is_verbose };
     for limit in &why.limits {
         let scope = format_scope(&limit.readings, request);
-        text.push_str(&format_limit(limit, &scope, why.cluster.is_some()));
+        text.push_str(&format_limit(limit, &scope, shown));
     }
     if why.other_limits > 0 && request.is_none() {
         let _ = writeln!(
@@ -74,7 +85,36 @@ pub(super) fn format_decision(why: &WhyJson) -> String {
     text
 }
 
-fn format_next_check(next: &NextWhy, limits: &[LimitOfWhy]) -> String {
+/// Formats the ban and the overrides of a caller, whichever request it makes.
+pub(super) fn format_ban_and_overrides(why: &WhyJson) -> String {
+    let overrides = why.overrides.iter().map(|it| format_override(it, ""));
+    why.ban.as_ref().map(format_ban).into_iter().chain(overrides).collect()
+}
+
+fn format_override(it: &OverrideWhy, scope: &str) -> String {
+    let end = match it.remaining_ms {
+        Some(ms) => format!("it ends in {}", display::duration_ms(ms)),
+        None => "it lasts until `rlnode key end-override`".to_owned(),
+    };
+    let OverrideWhy { limit_name, quota, .. } = it;
+    let line = format!(
+        "override{scope}: an operator has set this key to `{quota}` in `{limit_name}`; {end}"
+    );
+    display::escaped(&line) + "\n"
+}
+
+/// Decides which rows a limit has.
+#[derive(Clone, Copy)]
+struct ShownRows {
+    in_cluster: bool,
+    is_verbose: bool,
+}
+
+fn lacks_share(applied: &AppliedWhy) -> bool {
+    applied.reason.as_deref() == Some("share")
+}
+
+fn format_next_check(next: &NextWhy, why: &WhyJson) -> String {
     let by = match next.limit_name.as_str() {
         "" if next.reason == "banned" => " before any limit".to_owned(),
         "" => ": no enforced limit matches".to_owned(),
@@ -86,16 +126,21 @@ fn format_next_check(next: &NextWhy, limits: &[LimitOfWhy]) -> String {
             _ => format!("allowed{by}"),
         };
     }
-    let mut rules = limits.iter().filter_map(|limit| limit.applied.as_ref());
+    let mut rules = why.limits.iter().filter_map(|limit| limit.applied.as_ref());
     let rule = rules.find(|it| it.limit_name == next.limit_name && it.allowed == Some(false));
     let has_slots = rule.is_some_and(|it| it.lease_ms.is_some());
     let lockout = rule.and_then(|it| it.lockout.as_ref());
+    let is_overridden =
+        why.overrides.iter().any(|it| it.applies && it.limit_name == next.limit_name);
     let because = match next.reason.as_str() {
         "limit" if lockout.is_some_and(|it| it.blocked_for_ms > 0) => {
             "the lockout blocks the key".to_owned()
         }
         "limit" if has_slots => "no slot is free".to_owned(),
         "share" if has_slots => "slots are free, but not within this node's share".to_owned(),
+        "limit" if is_overridden => {
+            "too few units are left under an operator's override".to_owned()
+        }
         "limit" => "too few units are left".to_owned(),
         "share" => "units are left, but not within this node's share".to_owned(),
         "isolated" if rule.is_some_and(|it| it.exact) => "the voters have no leader".to_owned(),
@@ -103,7 +148,12 @@ fn format_next_check(next: &NextWhy, limits: &[LimitOfWhy]) -> String {
         "deny" if rule.is_some_and(|it| it.counted == "missing_attribute") => {
             "the request lacks a value of the limit's key".to_owned()
         }
-        "deny" => "the limit denies it regardless of the units left".to_owned(),
+        "deny" if is_overridden => "an operator's override denies the key".to_owned(),
+        // Only an operator learns of overrides.
+        "deny" if why.may_find_denials => {
+            "the configuration denies it, whatever is left".to_owned()
+        }
+        "deny" => "the file or an operator's override denies it".to_owned(),
         "full" => "there is no memory for the key".to_owned(),
         "unmatched" => "the file denies unmatched requests".to_owned(),
         "banned" => "an operator or the file bans the caller".to_owned(),
@@ -134,13 +184,15 @@ fn format_ban(BanWhy { network, by_operator, line }: &BanWhy) -> String {
     display::escaped(&format!("ban: {entry} is banned {origin}")) + "\n"
 }
 
-fn format_limit(limit: &LimitOfWhy, scope: &str, in_cluster: bool) -> String {
+fn format_limit(limit: &LimitOfWhy, scope: &str, shown: ShownRows) -> String {
     let mut text = String::new();
     let _ = match &limit.applied {
         Some(applied) => writeln!(text, "limit {}{scope}: {}", limit.name, format_verdict(applied)),
         None => writeln!(text, "limit {}{scope}: does not apply", limit.name),
     };
-    for (index, rule) in limit.rules.iter().enumerate() {
+    let has_no_choice = limit.applied.is_some() && limit.rules.len() == 1 && limit.left_out == 0;
+    let rules = if has_no_choice && !shown.is_verbose { &[] } else { &limit.rules[..] };
+    for (index, rule) in rules.iter().enumerate() {
         let label = if index == 0 { "looked at" } else { "" };
         write_row(&mut text, label, &format_rule(rule));
     }
@@ -152,7 +204,7 @@ fn format_limit(limit: &LimitOfWhy, scope: &str, in_cluster: bool) -> String {
             let words = format!("`{}` matches the entry `{}`", it.field, it.entry);
             write_row(&mut text, "listed", &display::escaped(&words));
         }
-        write_row(&mut text, "counts", &format_counted(applied));
+        write_row(&mut text, "counts", &format_counted(applied, shown.is_verbose));
         if let Some(count) = applied.count.as_ref().filter(|it| it.refusals.is_none()) {
             write_row(&mut text, "response", &format_response(count));
         }
@@ -176,7 +228,7 @@ fn format_limit(limit: &LimitOfWhy, scope: &str, in_cluster: bool) -> String {
             write_row(&mut text, "on expiry", &"returns the estimate of a reservation");
         }
         if let Some(bucket) = &applied.bucket {
-            write_bucket(&mut text, applied, bucket, in_cluster);
+            write_bucket(&mut text, applied, bucket, shown);
         }
     }
     text
@@ -245,7 +297,7 @@ fn format_lockout(lockout: &LockoutWhy) -> String {
     }
 }
 
-fn format_counted(applied: &AppliedWhy) -> String {
+fn format_counted(applied: &AppliedWhy, is_verbose: bool) -> String {
     let AppliedWhy { key, unit, cost, .. } = applied;
     let template = match key.as_str() {
         "*" => "one bucket for all".to_owned(),
@@ -261,7 +313,8 @@ fn format_counted(applied: &AppliedWhy) -> String {
         (None, None) => format!("{cost} of `{unit}`{by}"),
     };
     match applied.counted.as_str() {
-        "bucket" => format!("{costs}, {template}; this is {hash}"),
+        "bucket" if is_verbose => format!("{costs}, {template}; this is {hash}"),
+        "bucket" => format!("{costs}, {template}"),
         "overflow" => {
             format!("{costs} in the shared overflow bucket; {hash} would be its own")
         }
@@ -271,7 +324,8 @@ fn format_counted(applied: &AppliedWhy) -> String {
     }
 }
 
-fn write_bucket(text: &mut String, applied: &AppliedWhy, bucket: &BucketWhy, in_cluster: bool) {
+fn write_bucket(text: &mut String, applied: &AppliedWhy, bucket: &BucketWhy, shown: ShownRows) {
+    let ShownRows { in_cluster, is_verbose } = shown;
     let limit = applied.limit.unwrap_or(0);
     let (label, state) = match (applied.lease_ms, applied.reset_after_ms) {
         (Some(_), Some(0) | None) => ("slots", " free".to_owned()),
@@ -316,6 +370,9 @@ fn write_bucket(text: &mut String, applied: &AppliedWhy, bucket: &BucketWhy, in_
         );
         write_row(text, "quota", part);
     }
+    if !is_verbose && !lacks_share(applied) {
+        return;
+    }
     let share = &format!(
         "may admit {} before the peers acknowledge, has used {}: {} not sent yet, {} in {} \
          unacknowledged batches; {} reserved",
@@ -354,11 +411,9 @@ fn format_cluster(cluster: &ClusterWhy) -> String {
 
 /// Compares the node's wall clock with this host's.
 fn format_clock_skew(node_ms: u64, here_ms: u64) -> String {
-    /// Tolerance for the latency of the request.
-    const TOLERANCE_MS: u64 = 100;
     let apart = node_ms.abs_diff(here_ms);
     match node_ms.cmp(&here_ms) {
-        _ if apart <= TOLERANCE_MS => "the node's wall clock matches this host's".to_owned(),
+        _ if apart <= SKEW_TOLERANCE_MS => "the node's wall clock matches this host's".to_owned(),
         std::cmp::Ordering::Less => {
             format!("the node's wall clock is {} behind", display::duration_ms(apart))
         }
@@ -373,6 +428,8 @@ mod tests {
     use crate::command::samples;
 
     const NOW_MS: u64 = 1_796_065_386_953;
+    const ALONE: ShownRows = ShownRows { in_cluster: false, is_verbose: true };
+    const IN_CLUSTER: ShownRows = ShownRows { in_cluster: true, ..ALONE };
 
     fn bucket() -> BucketWhy {
         BucketWhy {
@@ -457,6 +514,7 @@ mod tests {
             }),
             limits,
             ban: None,
+            overrides: Vec::new(),
             other_limits: 2,
             exact: None,
             request: None,
@@ -474,7 +532,6 @@ mod tests {
     #[test]
     fn shows_every_input_of_the_decision() {
         let want = "\
-node b: ready, synced
 next check: denied by `per-key/pro` (share): units are left, but not within this node's share; \
 would pass in 80 ms; it is deferred, and passes if the peers acknowledge in time
 limit per-key: denies it (share)
@@ -489,30 +546,43 @@ limit per-key: denies it (share)
   demand     3 at this node, 9 at its peers, in the last second or so
   deferred   2 checks wait for it
 not shown: 2 limits for other requests
+node b: ready, synced
 cluster edge: reaches 3 of 3 members
 member a: reachable, heard 12 ms ago, lag 3 ms, round trip 400 us, 1 batches not acknowledged
 configuration: read 90 s ago
 clock: the node's wall clock matches this host's; only window algorithms use it
 ";
-        assert_eq!(format_why(&why(vec![limit(bucket())]), NOW_MS + 7), want);
+        assert_eq!(format_why(&why(vec![limit(bucket())]), NOW_MS + 7, true), want);
+    }
+
+    #[test]
+    fn leaves_out_the_replication_unless_it_may_be_the_cause() {
+        let mut why = why(vec![limit(bucket())]);
+        let text = format_why(&why, NOW_MS, false);
+        assert!(text.contains("\n  share ") && text.contains("\nmember a: "), "{text}");
+        why.limits[0].applied.as_mut().expect("it applies").reason = Some("limit".into());
+        let end = "one bucket for each `{key}`\n  level      12 of 100, full in 36 s\n\
+                   not shown: 2 limits for other requests\nnode b: ready, synced\n";
+        let text = format_why(&why, NOW_MS, false);
+        assert!(text.ends_with(end), "{text}");
     }
 
     #[test]
     fn a_bucket_in_debt_may_admit_nothing() {
         let mut bucket = bucket();
         bucket.allowance = -1;
-        let text = format_why(&why(vec![limit(bucket)]), NOW_MS);
+        let text = format_why(&why(vec![limit(bucket)]), NOW_MS, false);
         assert!(text.contains("may admit 0 before"), "{text}");
     }
 
     #[test]
     fn shows_the_partition_quota_while_members_are_missing() {
         let split = BucketWhy { part: 67, remaining: 5, unreplicated: 3, ..bucket() };
-        let words = format_limit(&limit(split.clone()), "", true);
+        let words = format_limit(&limit(split.clone()), "", IN_CLUSTER);
         let line = "  quota      67 of 100 for the reachable members, 5 left; 3 not replicated to \
                     missing members\n";
         assert!(words.contains(line), "{words}");
-        let alone = format_limit(&limit(split), "", false);
+        let alone = format_limit(&limit(split), "", ALONE);
         for label in ["quota", "share  ", "demand", "deferred"] {
             assert!(!alone.contains(&format!("\n  {label}")), "{alone}");
         }
@@ -536,7 +606,7 @@ clock: the node's wall clock matches this host's; only window algorithms use it
             may_wait: false,
         };
         for reason in limiter::Reason::ALL.map(limiter::Reason::as_str) {
-            let words = format_next_check(&next(reason), &[]);
+            let words = format_next_check(&next(reason), &why(Vec::new()));
             match reason {
                 "ok" => assert_eq!(words, "allowed by `l`"),
                 "banned" => assert!(words.starts_with("denied by `l` (banned)"), "{words}"),
@@ -544,7 +614,7 @@ clock: the node's wall clock matches this host's; only window algorithms use it
             }
         }
         let none = NextWhy { limit_name: String::new(), ..next("unmatched") };
-        let words = format_next_check(&none, &[]);
+        let words = format_next_check(&none, &why(Vec::new()));
         assert!(
             words.starts_with("denied: no enforced limit matches (unmatched): the file"),
             "{words}"
@@ -561,11 +631,11 @@ clock: the node's wall clock matches this host's; only window algorithms use it
             delay_ms: Some(1_980),
             may_wait: false,
         };
-        let words = format_next_check(&next, &[]);
+        let words = format_next_check(&next, &why(Vec::new()));
         assert_eq!(words, "allowed by `partner`, to act in 1.98 s");
         let mut limit = limit(bucket());
         limit.applied.as_mut().expect("it applies").algorithm = Some("leaky-bucket".into());
-        let words = format_limit(&limit, "", false);
+        let words = format_limit(&limit, "", ALONE);
         let line = "  counts     1 of `requests` (leaky-bucket), one bucket for each `{key}`;";
         assert!(words.contains(line), "{words}");
     }
@@ -573,9 +643,9 @@ clock: the node's wall clock matches this host's; only window algorithms use it
     #[test]
     fn a_starting_node_and_a_clock_that_is_off_say_so() {
         let starting = WhyJson { next: None, cluster: None, ..why(Vec::new()) };
-        let words = format_why(&starting, NOW_MS + 5_000);
+        let words = format_why(&starting, NOW_MS + 5_000, false);
         assert!(words.contains("next check: no answer, the node is starting\n"), "{words}");
         assert!(words.contains("clock: the node's wall clock is 5 s behind;"), "{words}");
-        assert!(format_why(&starting, NOW_MS - 5_000).contains("5 s ahead;"));
+        assert!(format_why(&starting, NOW_MS - 5_000, false).contains("5 s ahead;"));
     }
 }

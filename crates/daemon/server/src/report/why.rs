@@ -10,7 +10,7 @@ use serving::node::{Node, NodeReadiness};
 use super::cluster_status::PeerStatusJson;
 use super::exact::ExactJson;
 use super::mismatch::describe_mismatch;
-use super::why_ban::BanWhy;
+use super::why_ban::{BanWhy, OverrideWhy};
 use super::why_key::{bucket_of, customer_of, lockout_of, plan_of};
 use super::why_request::RequestWhy;
 use super::why_values::{FieldValues, MatchedWhy, derived_name, matched_entries, values_of};
@@ -39,6 +39,9 @@ pub struct WhyJson {
     /// The ban that denies the request, if the reader is an operator.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ban: Option<BanWhy>,
+    /// The caller's key overrides, if the reader is an operator.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub overrides: Vec<OverrideWhy>,
     /// The limits that apply, and those that name the endpoint or the key but do not apply, in file
     /// order. A forwarded request has every limit, once for each way in which it treats a reading.
     pub limits: Vec<LimitOfWhy>,
@@ -290,6 +293,7 @@ impl WhyJson {
         let now_ns = node.clock().now_ns();
         let why = node.limiter().why(now_ns, request)?;
         let met = node.limiter().applied_rules(request)?;
+        let hashes = Vec::from_iter(met.iter().filter_map(|it| it.bucket));
         let values = values_of(request);
         let limits = why.limits.iter().map(|limit| {
             let rule = limit.applied.as_ref().map(|it| &why.plan.rules()[usize::from(it.index)]);
@@ -304,6 +308,7 @@ impl WhyJson {
         Ok(Self {
             next: report.is_deciding().then(|| NextWhy::new(&why.next.verdict, why.may_wait)),
             ban: BanWhy::of(node, node.limiter().matched_ban(now_ns, request), audience),
+            overrides: OverrideWhy::of(node, &hashes, &[request.key], audience),
             limits: limits.collect(),
             other_limits: why.others as u64,
             ..report
@@ -325,6 +330,7 @@ impl WhyJson {
             now_ms: node.clock().unix_ms(node.clock().now_ns(), Wait::ZERO),
             next: None,
             ban: None,
+            overrides: Vec::new(),
             limits: Vec::new(),
             other_limits: 0,
             cluster: member.as_ref().map(ClusterWhy::new),

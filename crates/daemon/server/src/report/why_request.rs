@@ -14,7 +14,7 @@ use wire::forwarded::{Pair, RawRequest, RequestReader, Source};
 
 use super::mismatch::describe_mismatch;
 use super::why::{LimitOfWhy, NextWhy, WhyJson, limit_of};
-use super::why_ban::BanWhy;
+use super::why_ban::{BanWhy, OverrideWhy};
 
 /// A [`RawRequest`] as JSON. It may have credentials, so it travels in a body.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -101,6 +101,11 @@ impl WhyJson {
             Ok(why) => {
                 let ban = node.limiter().matched_ban_of_readings(now_ns, &readings);
                 report.ban = BanWhy::of(node, ban, audience);
+                let hashes = Vec::from_iter(
+                    why.treatments.iter().flat_map(|it| it.bucket).map(|it| it.hash),
+                );
+                let keys = Vec::from_iter(readings.key.values());
+                report.overrides = OverrideWhy::of(node, &hashes, &keys, audience);
                 let limits = why.treatments.iter().map(|it| describe(node, &why, it, audience));
                 report.limits = limits.collect();
                 fill_from_path(node, &why, &mut request.fields);

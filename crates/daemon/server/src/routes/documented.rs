@@ -288,6 +288,7 @@ async fn every_field_of_why_is_documented_and_no_other() {
     why["limits"][0]["rules"][0]["derived_name"] = "per-key/a=b".into();
     let ban = crate::report::why_ban::BanWhy { network: None, by_operator: false, line: None };
     why["ban"] = serde_json::to_value(ban).expect("JSON");
+    why["overrides"] = serde_json::json!([crate::report::why_ban::OverrideWhy::default()]);
     // The keys of this map are data.
     why["request"]["readings"][0]["values"] = Value::Null;
     paths(&why, "", &mut given);
