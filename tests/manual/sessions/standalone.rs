@@ -35,7 +35,7 @@ pub(super) fn floods(reader: &mut Reader) {
     reader.follow_with(
         "How limits divide the memory",
         &terminal,
-        Leeway::about(&["22690", "17310"]),
+        Leeway::about(&["92", "22690", "17310"]),
     );
     flood(&node, 40_000..80_000, 90);
     reader.follow("When the status warns", &terminal);

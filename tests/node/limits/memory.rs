@@ -113,6 +113,8 @@ fn an_operator_sees_a_flood_and_ends_its_lockout_by_a_reload() {
     assert!(node.metrics().text().contains("rlnode_memory_used_ratio 0.9"));
     let status = run(&["status", "--fleet", "--addr", &node.stream_path().display().to_string()]);
     assert!(status.stdout.contains("the limit `per-key` holds the most"), "{status:?}");
+    let status = run(&["status", "--addr", &node.stream_path().display().to_string()]).stdout;
+    assert!((90..100).any(|it| status.contains(&format!("memory: {it}% full"))), "{status}");
 
     let file = node.fixture().config_path();
     let text = std::fs::read_to_string(&file).expect("the file");

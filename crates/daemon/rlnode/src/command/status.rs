@@ -81,11 +81,12 @@ fn format_status(status: &NodeStatusJson) -> String {
     let is_cut_off = status.cluster.as_ref().is_some_and(|it| it.cut_off.is_some());
     text.extend(status.exact.iter().map(|it| format_exact(it, is_cut_off, clock::unix_ms())));
     text.push_str(&format_reload_warnings(&status.file));
+    // A window or a log takes the space of several entries, so their number does not show how full it is.
+    let used = store.memory_percent.map(|it| format!("{it}% full, ")).unwrap_or_default();
     let _ = writeln!(
         text,
-        "memory: {} of {} entries in {}; {} evicted, {} expired; {} found no room",
-        store.entries,
-        store.entries_max,
+        "memory: {used}{} in {}; {} evicted, {} expired; {} found no room",
+        display::count(store.entries, "bucket"),
         display::bytes(store.table_bytes),
         store.evicted.saturating_add(store.usage_evicted),
         store.expired,

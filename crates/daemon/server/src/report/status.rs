@@ -82,6 +82,8 @@ pub struct StoreStatus {
     pub entries_max: u64,
     /// How many more token buckets fit.
     pub entries_free: u64,
+    /// How full the tables are, as in `rlnode_memory_used_ratio`. Release 0.9.0 does not say.
+    pub memory_percent: Option<u64>,
     /// Bytes of the tables.
     pub table_bytes: u64,
     /// Idle entries evicted for a new key.
@@ -291,6 +293,7 @@ impl NodeStatusJson {
                 entries: usage.entries,
                 entries_max: usage.entries_max,
                 entries_free: node.limiter().entries_free(),
+                memory_percent: Some(limiter.occupancy().used_permille / 10),
                 table_bytes: usage.table_bytes,
                 evicted: counts.evicted,
                 usage_evicted: plan.rules().iter().map(Rule::evicted_count).sum(),
