@@ -4,7 +4,8 @@ use testkit::run;
 
 use super::{assert_current, escape, table};
 
-/// The title of the flags that many commands share. The page lists them only once.
+/// The command whose options are those that many others share. The page lists them only once.
+const WITH_COMMON_OPTIONS: &[&str] = &["key", "bans"];
 const CREDENTIALS: &str = "Credentials";
 
 /// A part of a help text, without the line breaks that fit it to a terminal.
@@ -25,14 +26,15 @@ struct Entry {
 
 #[test]
 fn the_page_of_commands_has_every_command_and_flag() {
-    let credentials = help(&["status"]).into_iter().find_map(|block| match block {
-        Block::List { title, entries } if title == CREDENTIALS => Some(entries),
-        _ => None,
-    });
-    let credentials = credentials.expect("`status` takes credentials");
-    let mut markdown = section(&[], &credentials);
-    markdown += "\n## Flags for credentials\n";
-    markdown += &list(&[], CREDENTIALS, &credentials);
+    let mut common = Vec::new();
+    for block in help(WITH_COMMON_OPTIONS) {
+        if let Block::List { entries, .. } = block {
+            common.extend(entries.into_iter().filter(|entry| !entry.is_help()));
+        }
+    }
+    let mut markdown = "\n## Common options\n".to_owned();
+    markdown += &list(&[], "Options", &common);
+    markdown += &section(&[], &common);
 
     // The manual page comes from the same definitions, so it shows whether `parse` has lost any.
     let manual = run(&["man"]).stdout;
@@ -47,30 +49,38 @@ fn the_page_of_commands_has_every_command_and_flag() {
 }
 
 /// The section of the command with the words `path`, and then those of its subcommands.
-fn section(path: &[&str], credentials: &[Entry]) -> String {
+fn section(path: &[&str], common: &[Entry]) -> String {
     let level = if path.len() < 2 { "##" } else { "###" };
     let mut markdown = format!("\n{level} `{}`\n", [&["rlnode"], path].concat().join(" "));
     let mut below = String::new();
+    let mut taken = Vec::new();
     for block in help(path) {
         match block {
             Block::Paragraph(text) => {
                 markdown += &format!("\n{}.\n", escape(text.trim_end_matches('.')));
             }
             Block::Usage(lines) => markdown += &format!("\n```text\n{}\n```\n", lines.join("\n")),
-            Block::List { entries, .. } if entries == credentials => {
-                markdown +=
-                    "\nIt also takes the [flags for credentials](#flags-for-credentials).\n";
+            Block::List { title, entries } if title == CREDENTIALS => {
+                assert!(entries.iter().all(|entry| common.contains(entry)), "{path:?}");
+                taken.push("credentials".to_owned());
             }
             Block::List { title, mut entries } => {
-                entries.retain(|entry| !["help", "-h, --help"].contains(&entry.name.as_str()));
+                entries.retain(|entry| !entry.is_help());
+                for entry in entries.extract_if(.., |entry| common.contains(entry)) {
+                    let flag = entry.name.split(' ').next().expect("an entry has a name");
+                    taken.push(format!("`{flag}`"));
+                }
                 if !entries.is_empty() {
                     markdown += &list(path, &title, &entries);
                 }
                 for entry in entries.iter().filter(|entry| entry.is_command()) {
-                    below += &section(&[path, &[entry.name.as_str()]].concat(), credentials);
+                    below += &section(&[path, &[entry.name.as_str()]].concat(), common);
                 }
             }
         }
+    }
+    if !taken.is_empty() {
+        markdown += &format!("\n[Common options](#common-options): {}.\n", taken.join(", "));
     }
     markdown + &below
 }
@@ -148,6 +158,10 @@ impl Entry {
             let index = if text.starts_with("[default: ") { 0 } else { self.lines.len() - 1 };
             self.lines[index] = format!("{} {text}", self.lines[index]).trim().to_owned();
         }
+    }
+
+    fn is_help(&self) -> bool {
+        ["help", "-h, --help"].contains(&self.name.as_str())
     }
 
     fn is_command(&self) -> bool {
