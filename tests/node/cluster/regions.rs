@@ -162,8 +162,8 @@ fn explain_states_the_cost_at_a_given_size_and_distance() {
     };
     let output = explain("cluster.toml", "12").stdout;
     for words in [
-        "Bounds are for 12 members, as --members says, `sync_interval` 200 ms, a round trip of 150 ms",
-        "\n  at once       a member admits about 50 units of an idle key",
+        "Bounds are for 12 nodes, as --members says, `sync_interval` 200 ms, a round trip of 150 ms",
+        "\n  at once       a node admits about 50 units of an idle key",
         "\n  beyond that   a check waits about one round trip (150 ms), and at most 650 ms\n",
         "\n  per node      at most 300 units of one key per round trip without waiting\n",
     ] {
@@ -173,7 +173,7 @@ fn explain_states_the_cost_at_a_given_size_and_distance() {
     let alone = "[[limit]]\nname = \"quota\"\nrate = \"1/h\"\n";
     fs::write(fleet.folder().join("alone.toml"), alone).expect("a file");
     let planned = explain("alone.toml", "3");
-    for words in ["Bounds are for 3 members", "The file has no [cluster]", "1 of the 3 members"] {
+    for words in ["Bounds are for 3 nodes", "The file has no [cluster]", "1 of the 3 nodes"] {
         assert!(planned.code == Some(0) && planned.stdout.contains(words), "{planned:?}");
     }
 }

@@ -199,7 +199,7 @@ fn validate_and_explain_read_the_shipped_file() {
 
     let explained = run_in(fixture.folder(), &["explain", "--config", &file]);
     assert_eq!(explained.code, Some(0), "{explained:?}");
-    assert!(explained.stdout.contains("100/h sustained, burst 100, one per 36 s"));
+    assert!(explained.stdout.contains("100 at once, then 100/h"));
     let one = run_in(fixture.folder(), &["explain", "per-key/search", "--config", &file]);
     assert!(one.stdout.contains("POST /search"), "{}", one.stdout);
     assert!(!one.stdout.contains("POST /login"), "{}", one.stdout);

@@ -21,7 +21,8 @@ fn why_json(node: &Node, key: &str) -> Value {
 
 fn explain(fleet: &Fleet, arguments: &[&str]) -> String {
     let file = fleet.folder().join("cluster.toml").display().to_string();
-    let arguments = [&["explain", "--config", &file, "--node", "a"], arguments].concat();
+    let arguments =
+        [&["explain", "--verbose", "--config", &file, "--node", "a"], arguments].concat();
     let ended = run(&arguments);
     assert_eq!(ended.code, Some(0), "{ended:?}");
     ended.stdout
@@ -33,9 +34,10 @@ fn explain_reports_the_ceiling_of_a_running_cluster() {
     let fleet = Fleet::new(&["a", "b", "c"], HUNDRED_PER_HOUR);
     let absent = fleet.folder().join("absent.sock").display().to_string();
     let file = fleet.folder().join("cluster.toml").display().to_string();
-    let refused = run(&["explain", "--config", &file, "--node", "a", "--addr", &absent]);
+    let refused =
+        run(&["explain", "--verbose", "--config", &file, "--node", "a", "--addr", &absent]);
     assert_eq!(refused.code, Some(2), "{refused:?}");
-    let by_file = "Bounds are for 3 members, as the file says, `sync_interval` 200 ms, no round trip \
+    let by_file = "Bounds are for 3 nodes, as the file says, `sync_interval` 200 ms, no round trip \
                    measured, since no node was asked:\n";
     assert!(refused.stdout.contains(by_file), "{}", refused.stdout);
 
@@ -48,24 +50,23 @@ fn explain_reports_the_ceiling_of_a_running_cluster() {
     });
     let address = nodes[0].stream_path().display().to_string();
     let output = explain(&fleet, &["per-key", "--addr", &address]);
-    let by_node = "Bounds are for 3 members, as node `a` counts them, `sync_interval` 200 ms, the \
+    let by_node = "Bounds are for 3 nodes, as node `a` counts them, `sync_interval` 200 ms, the \
                    slowest round trip ";
-    assert!(output.starts_with(by_node), "{output}");
+    assert!(output.contains(by_node), "{output}");
     assert!(output.contains("\n  proven:       at most 100 + 100/h x t + "), "{output}");
-    assert!(output.contains("while every member reaches all others\n"), "{output}");
+    assert!(output.contains("while every node reaches all others\n"), "{output}");
     assert!(
         output.contains("\n  proven:       during a partition, the quotas of all groups sum"),
         "{output}"
     );
     assert!(
-        output.contains("\n  not proven:   a ceiling for a window in which members come, go"),
+        output.contains("\n  not proven:   a bound for a window in which nodes come, go"),
         "{output}"
     );
     assert!(output.contains("\n  worst found:  "), "{output}");
-    let (_, terms) = output.split_once("\nTerms:\n").expect("the meanings of the terms");
-    for term in ["t", "share", "skipped", "isolated", "partition quota", "ceiling", "worst found"] {
-        assert!(terms.contains(&format!("  {term}  ")), "{term}: {terms}");
-    }
+    let brief = run(&["explain", "--config", &file, "--node", "a", "--addr", &address]).stdout;
+    assert!(brief.starts_with("limit `per-key`") && brief.contains("5 units spent"), "{brief}");
+    assert!(brief.split_whitespace().count() <= 120, "{brief}");
     assert!(!output.contains("exact"), "{output}");
     assert!(!output.contains("limits differ"), "{output}");
 
@@ -140,7 +141,7 @@ fn why_shows_usage_from_another_node() {
     let (a, b) = (&nodes[0], &nodes[1]);
     assert_eq!(spend(a, "alice", 60), 60);
     await_left(b, "alice", 40);
-    let words = run_why(b, &["GET /", "alice"]).stdout;
+    let words = run_why(b, &["GET /", "alice", "--verbose"]).stdout;
     for line in [
         "node b: ready, ",
         "next check: allowed by `per-key`\n",
@@ -186,7 +187,7 @@ fn why_shows_a_paused_peer() {
     await_cluster(&nodes[0], "has lost `c`", |cluster| cluster["reached"] == 2);
     assert_eq!(spend(&nodes[0], "alice", 10), 10);
     let words = run_why(&nodes[0], &["GET /", "alice"]).stdout;
-    assert!(words.starts_with("node a: ready, split\n"), "{words}");
+    assert!(words.contains("\nnode a: ready, split\n"), "{words}");
     assert!(words.contains("cluster test: reaches 2 of 3 members\n"), "{words}");
     assert!(words.contains("member c: missing for "), "{words}");
     assert!(words.contains("; 10 not replicated to missing members\n"), "{words}");
@@ -233,14 +234,14 @@ fn explain_says_how_each_algorithm_counts() {
     let file = node.fixture().config_path().display().to_string();
     let valid = run_in(&folder, &["validate", &file, "--node", "n1"]);
     assert_eq!(valid.code, Some(0), "{valid:?}");
-    let output = run_in(&folder, &["explain", "--config", &file, "--node", "n1"]);
+    let output = run_in(&folder, &["explain", "--verbose", "--config", &file, "--node", "n1"]);
     assert_eq!(output.code, Some(0), "{output:?}");
     for line in [
-        "  lets through  at most 5 in any 15 min\n",
+        "  allows        at most 5 in any 15 min, per key\n",
         "  algorithm     sliding-log: the time of each unit is kept, 8 B for each: 40 B for a bucket \
          that is used up, in addition to its entry\n",
         "  proven:       on a single node, at most 5 in any 15 min\n",
-        "  lets through  1000 in each calendar week from sunday on\n",
+        "  allows        1000 in each calendar week from sunday on, per key\n",
         "  algorithm     fixed-window: each begins at a midnight of `Europe/Berlin`\n",
     ] {
         assert!(output.stdout.contains(line), "{}\ndoes not contain: {line}", output.stdout);

@@ -61,9 +61,10 @@ fn the_manual_has_the_figures_of_explain() {
         let [members, overdraft, price, late_price, wait, ceiling] = cells.try_into().unwrap();
         let text = written("100/min", members.parse().unwrap());
         fs::write(folder.path().join("cluster.toml"), text).unwrap();
-        let ended = run_in(folder.path(), &["explain", "per-key", "--config", "cluster.toml"]);
+        let ended =
+            run_in(folder.path(), &["explain", "per-key", "--verbose", "--config", "cluster.toml"]);
         for want in [
-            "accuracy      with an overdraft: ".to_owned(),
+            "accuracy      each node may use its overdraft".to_owned(),
             format!("admits {overdraft} units of a key"),
             format!("at once can get {price} units more"),
             format!("key can get {late_price} units more than the limit, and then waits {wait} "),
@@ -80,7 +81,8 @@ fn explained(lines: &str) -> String {
     let folder = tempfile::tempdir().expect("a temporary directory");
     let text = written("100/min", 5) + lines;
     fs::write(folder.path().join("cluster.toml"), text).expect("a writable folder");
-    let ended = run_in(folder.path(), &["explain", "per-key", "--config", "cluster.toml"]);
+    let ended =
+        run_in(folder.path(), &["explain", "per-key", "--verbose", "--config", "cluster.toml"]);
     assert_eq!(ended.code, Some(0), "{ended:?}");
     ended.stdout
 }
@@ -109,7 +111,7 @@ fn the_table_of_modes_has_the_figures_of_explain() {
         let excess =
             output.split_once("  worst found:").map_or(0, |(_, rest)| leading_number(rest));
         assert_eq!(leading_number(cells[2]), BURST + excess, "{row}\n{output}");
-        let (_, at_most) = output.split_once("\n  at most ").expect("the line `at most`");
+        let (_, at_most) = output.split_once("\n  worst case ").expect("the line `worst case`");
         assert_eq!(leading_number(cells[3]), leading_number(at_most), "{row}\n{output}");
     }
 }

@@ -178,8 +178,8 @@ fn the_slots_of_an_operator_reach_every_member() {
         output(&nodes[1], &["key", "peek", "alice"]) == "in-flight: 7 of 7 left\n"
     });
     let file = fleet.folder().join("cluster.toml").display().to_string();
-    let explained = output(&nodes[0], &["explain", "--config", &file, "--node", "a"]);
-    assert_contains(&explained, &["2 calls at a time", "a ceiling for the slots of a cluster"]);
+    let explained = output(&nodes[0], &["explain", "--verbose", "--config", &file, "--node", "a"]);
+    assert_contains(&explained, &["2 calls at a time", "a bound for the slots of a cluster"]);
 }
 
 /// Thirty reservations pass a burst of ten, because each returns its unit. That is no overshoot.

@@ -54,8 +54,8 @@ mod write;
 pub use customers::{CUSTOMER_FILE_BYTES_MAX, parse_customers, parse_keys};
 pub use dialect::{Dialect, Dialects};
 pub use explain::{
-    ClusterMeasurement, StatedCluster, UnknownLimit, explain, explain_measured, has_worst_found,
-    worst_overshoot,
+    ClusterMeasurement, StatedCluster, UnknownLimit, Verbosity, explain, explain_measured,
+    has_worst_found, worst_overshoot,
 };
 pub use file::{
     Bundle, Config, DAY_NS_MIN, FILE_BYTES_MAX, LimitNeeds, LiveSettings, load, open_table, parse,

@@ -38,7 +38,7 @@ pub(crate) fn for_limits(plan: &Plan, cluster: &ClusterConfig) -> Vec<String> {
 }
 
 /// Whether the members divide the units of `rule`. With `count`, each may use all that are left.
-fn has_shares(rule: &Rule) -> bool {
+pub(crate) fn has_shares(rule: &Rule) -> bool {
     !rule.is_exact() && !rule.is_per_node() && rule.counted_event().is_none()
 }
 

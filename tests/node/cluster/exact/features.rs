@@ -275,7 +275,7 @@ fn the_reports_show_the_voters_and_a_flood_stays_local() {
     assert!(flood == 0 && asked < 250, "{flood} passed, and {asked} of 1,000 reached the leader");
 
     let file = fleet.folder().join("cluster.toml");
-    let explain = format!("explain --node d --config {}", file.display());
+    let explain = format!("explain --verbose --node d --config {}", file.display());
     // An election can come between any two reports.
     let await_report = |what: &str, shows: &dyn Fn(&str) -> bool| {
         wait_until(&format!("the leader in {what}"), 3 * PATIENCE, || {

@@ -5,18 +5,21 @@ use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use compact::{CompactSort, SortedMap, SortedSet};
-use limiter::internals::{Rule, plans_of, unknown_variant};
+use limiter::internals::{Leeway, Rule, plans_of, unknown_variant};
 use limiter::{CalendarSpan, CustomerPlan, CustomerTable, Plan, Quota, Window};
 
 use super::configured;
 use super::lists::{ListChange, Lists};
 use super::loss::has_other_window;
+use crate::ceiling::ClusterProfile;
 use crate::display::{count, duration};
+use crate::explain::{WorstCase, default_cluster};
 use crate::file::Config;
-use crate::fit::{describe_price, describe_settings};
+use crate::fit::describe_settings;
+use crate::table::cluster::ClusterConfig;
 use crate::table::key_override::describe_override;
 use crate::table::reservations::counts_units;
-use crate::warnings::Capacity;
+use crate::warnings::has_shares;
 use crate::write::settings_of;
 
 /// A limit or override that differs.
@@ -77,8 +80,9 @@ pub(super) fn changes<'p>(old: &'p Plan, config: &'p Config) -> Vec<LimitChange<
     let mut changes = Vec::new();
     let mut previous_index = None;
     for after in configured(new) {
-        let fitted_hosts = config.limit_settings[after.at().limit].fitted_hosts;
-        let is_fitted = fitted_hosts.is_some();
+        let is_fitted = config.limit_settings[after.at().limit].fitted_hosts.is_some();
+        let fitted = FittedCluster::of(config, after);
+        let in_table = fitted.as_ref().and_then(|it| it.describe_table(after));
         let Some(before) = by_id.get(&after.id()).copied().or_else(|| gone.remove(after.name()))
         else {
             let mut change = alone(after, Change::Appears);
@@ -88,8 +92,8 @@ pub(super) fn changes<'p>(old: &'p Plan, config: &'p Config) -> Vec<LimitChange<
             if is_fitted && counts_units(after.quota()) {
                 let has_own = counts_units(after.unlisted_quota());
                 change.details.extend(has_own.then(|| describe_settings(after.leeway())));
-                change.details.extend(price_of(after, fitted_hosts));
-                change.details.extend(largest_price_in_table(after, fitted_hosts));
+                change.details.extend(fitted.and_then(|it| it.describe(None, after)));
+                change.details.extend(in_table);
             }
             let plans = named_plans(new, after).into_values();
             change.details.extend(plans.map(|it| describe_named_plan(after, &it)));
@@ -100,13 +104,13 @@ pub(super) fn changes<'p>(old: &'p Plan, config: &'p Config) -> Vec<LimitChange<
         found.compare_quotas(before, after);
         let has_new_quota = before.quota() != after.quota();
         found.compare_settings(&settings_of(old, before), &settings_of(new, after), has_new_quota);
-        let has_new_price = (before.leeway(), before.quota()) != (after.leeway(), after.quota());
-        if has_new_price {
-            found.details.extend(price_of(after, fitted_hosts));
-        }
-        let in_table = largest_price_in_table(after, fitted_hosts);
-        if has_new_price || in_table != largest_price_in_table(before, fitted_hosts) {
-            found.details.extend(in_table);
+        if let Some(fitted) = fitted {
+            if has_new_quota || before.leeway() != after.leeway() {
+                found.details.extend(fitted.describe(Some(before), after));
+            }
+            if in_table != fitted.describe_table(before) {
+                found.details.extend(in_table);
+            }
         }
         found.compare_path_fields(before, after);
         found.compare_customers(before, after);
@@ -136,34 +140,60 @@ fn place_if_unnamed<'p>(plan: &Plan, rule: &'p Rule) -> Option<(&'p str, usize)>
     is_unnamed.then(|| (rule.limit_name(), index))
 }
 
-/// The price of a fitted overdraft. With `count`, each member may use all units anyway.
-fn price_of(rule: &Rule, fitted_hosts: Option<usize>) -> Option<String> {
-    let hosts = fitted_hosts?;
-    if rule.leeway().overdraft == 0 || rule.counted_event().is_some() {
-        return None;
-    }
-    let burst = Capacity::of(rule.unlisted_quota())?.units;
-    let price = describe_price(rule.leeway(), rule.quota(), burst, Some(hosts));
-    Some(format!("price: a key that calls {hosts} members at once {price}"))
+/// The cluster for which `fit_limits` has chosen the overdrafts of a limit.
+struct FittedCluster {
+    cluster: ClusterConfig,
+    profile: ClusterProfile,
 }
 
-/// The largest price of a plan or row in the table of `rule`, if it exceeds the rule's own.
-fn largest_price_in_table(rule: &Rule, fitted_hosts: Option<usize>) -> Option<String> {
-    let hosts = fitted_hosts.filter(|_| rule.counted_event().is_none())?;
-    let burst_of = |quota: &Quota| Capacity::of(quota).map_or(0, |it| it.units);
-    let price_in =
-        |plan: &CustomerPlan| rule.leeway_of_plan(plan).price(hosts, burst_of(&plan.quota));
-    let plan = rule.customers()?.plans().iter().max_by_key(|plan| price_in(plan))?;
-    if price_in(plan) <= rule.leeway().price(hosts, burst_of(rule.unlisted_quota())) {
-        return None;
+impl FittedCluster {
+    /// Returns `None` unless `rule` is fitted. With `count`, each member may use all units anyway.
+    fn of(config: &Config, rule: &Rule) -> Option<Self> {
+        let members = config.limit_settings[rule.at().limit].fitted_hosts?;
+        if rule.counted_event().is_some() {
+            return None;
+        }
+        let cluster = config.cluster.clone().unwrap_or_else(default_cluster);
+        let sync_interval_ns = cluster.sync_interval_ns();
+        let profile = ClusterProfile { members, sync_interval_ns, round_trip_us: None };
+        Some(Self { cluster, profile })
     }
-    let owner = match &plan.name {
-        Some(name) => format!("of the plan `{name}`"),
-        None => format!("with its own quota ({})", describe_override(&plan.quota)),
-    };
-    let leeway = rule.leeway_of_plan(plan);
-    let price = describe_price(leeway, &plan.quota, burst_of(&plan.quota), Some(hosts));
-    Some(format!("largest price: a key {owner} that calls {hosts} members at once {price}"))
+
+    fn worst_case(&self, leeway: Leeway, quota: &Quota) -> Option<WorstCase> {
+        WorstCase::of(&self.cluster, &self.profile, leeway, quota)
+    }
+
+    /// The figure of `rlnode explain` for a rule with an overdraft, after that of its `former` version.
+    fn describe(&self, former: Option<&Rule>, rule: &Rule) -> Option<String> {
+        if rule.leeway().overdraft == 0 {
+            return None;
+        }
+        let worst = self.worst_case(rule.leeway(), rule.unlisted_quota())?;
+        let former = former.filter(|it| has_shares(it));
+        let before = former.and_then(|it| self.worst_case(it.leeway(), it.unlisted_quota()));
+        let before = before.filter(|it| *it != worst).map(|it| format!("{it} -> "));
+        let nodes = self.profile.members;
+        Some(format!("worst case on {nodes} nodes: {}{worst} at once", before.unwrap_or_default()))
+    }
+
+    /// The largest worst case of a plan or row with an overdraft, if it exceeds the rule's own.
+    fn describe_table(&self, rule: &Rule) -> Option<String> {
+        let plans = rule.customers()?.plans().iter();
+        let with_worst = plans.filter_map(|plan| {
+            let leeway = Some(rule.leeway_of_plan(plan)).filter(|it| it.overdraft > 0)?;
+            Some((plan, self.worst_case(leeway, &plan.quota)?))
+        });
+        let (plan, worst) = with_worst.max_by_key(|(_, worst)| worst.units)?;
+        let own = self.worst_case(rule.leeway(), rule.unlisted_quota());
+        if own.is_some_and(|own| own.units >= worst.units) {
+            return None;
+        }
+        let owner = match &plan.name {
+            Some(name) => format!("the plan `{name}`"),
+            None => format!("a row with its own quota ({})", describe_override(&plan.quota)),
+        };
+        Some(format!("worst case on {} nodes for {owner}: {worst} at once", self.profile.members))
+    }
 }
 
 fn is_shadow(plan: &Plan, rule: &Rule) -> bool {

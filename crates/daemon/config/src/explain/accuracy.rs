@@ -13,7 +13,7 @@ use crate::table::cluster::ClusterConfig;
 use crate::table::forgetting::WrittenTimes;
 
 /// Stands for a bound that needs the size of the cluster.
-const UNKNOWN_SIZE: &str = "depends on how many members there are, which the file does not say: \
+const UNKNOWN_SIZE: &str = "depends on how many nodes there are, which the file does not say: \
                             ask a running node (--addr), give --members, or set `expect`";
 
 /// Facts about a cluster that a running node knows and the file does not.
@@ -39,7 +39,7 @@ pub struct StatedCluster {
 }
 
 /// Stands in for the `[cluster]` of a file without one. Bounds depend on no name, address or file.
-pub(super) fn default_cluster() -> ClusterConfig {
+pub(crate) fn default_cluster() -> ClusterConfig {
     let tls = member::tls::TlsFiles::new("", "", "");
     let member = member::Settings::new("", "", ([0; 4], 0).into(), [""; 0], tls);
     WrittenTimes::default().apply(member, None, false)
@@ -109,13 +109,13 @@ impl<'c> Deployment<'c> {
             None => "no round trip measured, since no node was asked".into(),
         };
         let skipping = match cluster.member.wait_for_late_peers {
-            true => "`wait_for_late_peers` ensures that, if all members have it",
+            true => "`wait_for_late_peers` ensures that, if all nodes have it",
             false => "only `wait_for_late_peers = true` in [cluster] ensures that",
         };
         format!(
-            "Bounds are for {} members, {source}, `sync_interval` {}, {round_trip}:\nmembers are \
+            "Bounds are for {} nodes, {source}, `sync_interval` {}, {round_trip}:\nnodes are \
              assumed to acknowledge within {} ms, and checks to wait for {} ms at most.\n\
-             The lines `proven` also assume that no late peer is skipped: {skipping}.\n",
+             The lines `proven` also assume that the nodes wait for every slow peer: {skipping}.\n",
             profile.members,
             show_time(cluster.member.sync_interval.as_nanos(), 1),
             profile.acknowledged_within_ms(),
@@ -129,12 +129,12 @@ pub(super) fn describe_mode(deployment: &Deployment<'_>, leeway: Leeway) -> &'st
     match deployment {
         Deployment::Standalone => "",
         _ if leeway.overdraft > 0 => {
-            "with an overdraft: each member spends that or its share of what is left, and only a \
-             check that needs more may wait for its peers"
+            "each node may use its overdraft or its share of what is left, and only a check that \
+             needs more may wait for the peers"
         }
         _ => {
-            "balanced: each member spends its share of what is left, and a check may wait for \
-             its peers to get more, or the last units"
+            "no overdraft: each node may use its share of what is left, and a check may wait for \
+             the peers to get more, or the last units"
         }
     }
 }
@@ -142,14 +142,13 @@ pub(super) fn describe_mode(deployment: &Deployment<'_>, leeway: Leeway) -> &'st
 /// Describes the proven bounds and the worst overshoot found for `quota`, which belongs to `limit`
 /// or one of its overrides.
 ///
-/// Returns pairs of label and text; an empty label continues the previous line. `is_short` selects
-/// the form for a list of limits. A quota that counts nothing has no lines.
+/// Returns pairs of label and text; an empty label continues the previous line.
+/// A quota that counts nothing has no lines.
 #[deny(clippy::wildcard_enum_match_arm)]
 pub(super) fn describe_accuracy(
     deployment: &Deployment<'_>,
     limit: &Limit,
     (quota, leeway): (&Quota, Leeway),
-    is_short: bool,
 ) -> Vec<(&'static str, String)> {
     let (rate, burst) = match quota {
         Quota::Deny | Quota::Unlimited | Quota::Carried => return Vec::new(),
@@ -160,7 +159,7 @@ pub(super) fn describe_accuracy(
             return describe_window(deployment, quota);
         }
         Quota::Concurrency { limit: slots, .. } => {
-            return describe_slots(deployment, limit, *slots, is_short);
+            return describe_slots(deployment, limit, *slots);
         }
         _ => unknown_variant(),
     };
@@ -176,7 +175,7 @@ pub(super) fn describe_accuracy(
         Deployment::Cluster(_, profile) if profile.members < 2 => {
             let words = format!(
                 "on a single node, at most {exact} in any window of t, while it is the \
-                 only member"
+                 only one"
             );
             return vec![("proven:", words)];
         }
@@ -184,32 +183,26 @@ pub(super) fn describe_accuracy(
     };
     let ceiling = profile.ceiling(leeway, quota).expect("a bucket has a ceiling");
     let at_most = format!("at most {exact} + {ceiling} in any window of t");
-    let mut found = describe_found(profile, burst, OvershootUnit::Units, is_short);
+    let mut found = describe_found(profile, burst, OvershootUnit::Units);
     let price = leeway.price(profile.members, burst);
     if price > 0 && worst_found::has_worst_found(burst) {
         let [of_shares, _] = worst_found::worst_overshoot(profile.members, burst);
         let sum = count(price.saturating_add(of_shares).min(ceiling), "unit");
         let label = std::mem::take(&mut found[0].0);
-        let words =
-            format!("about {sum} above burst + rate x t with the price of {price}; without it:");
+        let words = format!(
+            "about {sum} above burst + rate x t with the {price} from the overdraft; without them:"
+        );
         found.insert(0, (label, words));
-    }
-    if is_short {
-        let proven = ("proven:", format!("{at_most}, while every member reaches all others"));
-        return std::iter::once(proven).chain(found).collect();
     }
     let within_ms = profile.acknowledged_within_ms();
     let mut lines = vec![
-        ("proven:", format!("{at_most}, while every member reaches all others")),
-        ("", format!("and acknowledges within {within_ms} ms, and none is skipped")),
+        ("proven:", format!("{at_most}, while every node reaches all others")),
+        ("", format!("and acknowledges within {within_ms} ms")),
     ];
     lines.extend(describe_partition(cluster, limit.when_isolated(), price));
     lines.extend([
-        (
-            "not proven:",
-            "a ceiling for a window in which members come, go or are lost, and for".into(),
-        ),
-        ("", "groups that share a member".into()),
+        ("not proven:", "a bound for a window in which nodes come, go or are lost, and for".into()),
+        ("", "groups that share a node".into()),
     ]);
     lines.extend(found);
     lines
@@ -222,14 +215,15 @@ fn describe_partition(
     price: u64,
 ) -> Vec<(&'static str, String)> {
     let forgotten = show_time(cluster.member.forget_after.as_nanos(), 1);
-    let sum = if price == 0 { "the limit" } else { "at most the limit and the overdraft's price" };
+    let sum =
+        if price == 0 { "the limit" } else { "at most the limit and the overdraft's overshoot" };
     match when_isolated {
         WhenIsolated::Split | WhenIsolated::Deny => vec![
             ("proven:", format!("during a partition, the quotas of all groups sum to {sum},")),
-            ("", format!("until one forgets the other ({forgotten}), while memory lasts")),
+            ("", format!("until one removes the other ({forgotten}), while memory lasts")),
         ],
         WhenIsolated::Allow => {
-            vec![("not proven:", "during a partition: an isolated member allows everything".into())]
+            vec![("not proven:", "during a partition: an isolated node allows everything".into())]
         }
         _ => unknown_variant(),
     }
@@ -240,23 +234,19 @@ fn describe_slots(
     deployment: &Deployment<'_>,
     limit: &Limit,
     slots: u64,
-    is_short: bool,
 ) -> Vec<(&'static str, String)> {
     let exact = format!("on a single node, at most {} taken at a time", count(slots, "slot"));
     match deployment {
         Deployment::Standalone => vec![("proven:", exact)],
         Deployment::UnknownSize(_) => vec![("worst found:", UNKNOWN_SIZE.into())],
         Deployment::Cluster(_, profile) if profile.members < 2 => {
-            vec![("proven:", format!("{exact}, while it is the only member"))]
+            vec![("proven:", format!("{exact}, while it is the only one"))]
         }
         Deployment::Cluster(cluster, profile) => {
-            let mut lines = match is_short {
-                true => Vec::new(),
-                false => describe_partition(cluster, limit.when_isolated(), 0),
-            };
-            lines.push(("not proven:", "a ceiling for the slots of a cluster".into()));
+            let mut lines = describe_partition(cluster, limit.when_isolated(), 0);
+            lines.push(("not proven:", "a bound for the slots of a cluster".into()));
             let counted = OvershootUnit::Slots;
-            lines.extend(describe_found(profile, slots, counted, is_short));
+            lines.extend(describe_found(profile, slots, counted));
             lines
         }
     }
@@ -292,7 +282,7 @@ fn describe_window(deployment: &Deployment<'_>, quota: &Quota) -> Vec<(&'static 
     match deployment {
         Deployment::Standalone => vec![("proven:", single_node)],
         Deployment::Cluster(_, profile) if profile.members < 2 => {
-            vec![("proven:", format!("{single_node}, while it is the only member"))]
+            vec![("proven:", format!("{single_node}, while it is the only one"))]
         }
         Deployment::Cluster(..) | Deployment::UnknownSize(_) => {
             vec![(
@@ -308,9 +298,8 @@ fn describe_found(
     profile: &ClusterProfile,
     burst: u64,
     counted: OvershootUnit,
-    is_short: bool,
 ) -> Vec<(&'static str, String)> {
-    let lines = worst_found::describe(profile.members, burst, counted, is_short);
+    let lines = worst_found::describe(profile.members, burst, counted);
     let labels = std::iter::once("worst found:").chain(std::iter::repeat(""));
     labels.zip(lines).collect()
 }
@@ -335,9 +324,9 @@ mod tests {
         ClusterMeasurement { node: "a".into(), members: 3, round_trip_us, leader: None }
     }
 
-    fn render(deployment: &Deployment<'_>, limit: &Limit, is_short: bool) -> String {
+    fn render(deployment: &Deployment<'_>, limit: &Limit) -> String {
         let line = |(what, words): (&str, String)| format!("{what:<13} {words}\n");
-        describe_accuracy(deployment, limit, (limit.quota(), Leeway::default()), is_short)
+        describe_accuracy(deployment, limit, (limit.quota(), Leeway::default()))
             .into_iter()
             .map(line)
             .collect()
@@ -352,15 +341,13 @@ mod tests {
     fn a_node_alone_is_exact() {
         let limit = Limit::new("l", HUNDRED_PER_HOUR);
         let exact = "proven:       on a single node, at most 100 + 100/h x t in any window of t\n";
-        for is_short in [false, true] {
-            assert_eq!(render(&Deployment::Standalone, &limit, is_short), exact);
-        }
+        assert_eq!(render(&Deployment::Standalone, &limit), exact);
         let unlimited = Limit::new("u", Quota::Unlimited);
-        assert_eq!(render(&Deployment::Standalone, &unlimited, false), "");
+        assert_eq!(render(&Deployment::Standalone, &unlimited), "");
         assert_eq!(Deployment::new(None, None, UNSTATED).describe_assumptions(None, UNSTATED), "");
         let one = cluster(Some(1));
-        let words = render(&Deployment::new(Some(&one), None, UNSTATED), &limit, false);
-        assert_eq!(words, exact.replace("\n", ", while it is the only member\n"));
+        let words = render(&Deployment::new(Some(&one), None, UNSTATED), &limit);
+        assert_eq!(words, exact.replace("\n", ", while it is the only one\n"));
     }
 
     #[test]
@@ -370,22 +357,18 @@ mod tests {
         let limit = Limit::new("l", HUNDRED_PER_HOUR);
         let ceiling = ceiling(&deployment);
         assert!(ceiling > 0);
-        let words = render(&deployment, &limit, false);
+        let words = render(&deployment, &limit);
         let want = format!(
             "proven:       at most 100 + 100/h x t + {ceiling} in any window of t, while every \
-                 member reaches all others\n              and acknowledges within 32 ms, and none \
-                 is skipped\n\
+                 node reaches all others\n              and acknowledges within 32 ms\n\
                  proven:       during a partition, the quotas of all groups sum to the \
                  limit,\n              \
-                 until one forgets the other (10 s), while memory lasts\n\
-                 not proven:   a ceiling for a window in which members come, go or are lost, \
+                 until one removes the other (10 s), while memory lasts\n\
+                 not proven:   a bound for a window in which nodes come, go or are lost, \
                  and for\n              \
-                 groups that share a member\n"
+                 groups that share a node\n"
         );
         assert!(words.starts_with(&want), "{words}");
-        let short = render(&deployment, &limit, true);
-        let line = want.lines().next().expect("a line");
-        assert!(short.starts_with(line), "{short}");
     }
 
     #[test]
@@ -415,17 +398,14 @@ mod tests {
         let (three, one, unknown) = (cluster(Some(3)), cluster(Some(1)), cluster(None));
         for (quota, single_node) in cases {
             let limit = Limit::new("l", quota);
-            for is_short in [false, true] {
-                let render =
-                    |cluster| render(&Deployment::new(cluster, None, UNSTATED), &limit, is_short);
-                let proven = format!("{:<13} {single_node}", "proven:");
-                assert_eq!(render(None), format!("{proven}\n"));
-                assert_eq!(render(Some(&one)), format!("{proven}, while it is the only member\n"));
-                let not = "not proven:   the overshoot of a cluster; measured in \
+            let render = |cluster| render(&Deployment::new(cluster, None, UNSTATED), &limit);
+            let proven = format!("{:<13} {single_node}", "proven:");
+            assert_eq!(render(None), format!("{proven}\n"));
+            assert_eq!(render(Some(&one)), format!("{proven}, while it is the only one\n"));
+            let not = "not proven:   the overshoot of a cluster; measured in \
                            docs/internals/figures.md\n";
-                assert_eq!(render(Some(&three)), not);
-                assert_eq!(render(Some(&unknown)), not);
-            }
+            assert_eq!(render(Some(&three)), not);
+            assert_eq!(render(Some(&unknown)), not);
         }
     }
 
@@ -437,7 +417,7 @@ mod tests {
         for queue in [false, true] {
             let leaky = Limit::new("l", Quota::LeakyBucket { rate, burst, queue });
             let token = Limit::new("l", HUNDRED_PER_HOUR);
-            assert_eq!(render(&deployment, &leaky, false), render(&deployment, &token, false));
+            assert_eq!(render(&deployment, &leaky), render(&deployment, &token));
         }
     }
 
@@ -445,14 +425,10 @@ mod tests {
     fn proven_bounds_and_search_results_have_separate_labels() {
         let cluster = cluster(Some(3));
         let deployment = Deployment::new(Some(&cluster), None, UNSTATED);
-        let labels = |is_short| {
+        let labels = {
             let limit = Limit::new("l", HUNDRED_PER_HOUR);
-            let lines = describe_accuracy(
-                &deployment,
-                &limit,
-                (&HUNDRED_PER_HOUR, Leeway::default()),
-                is_short,
-            );
+            let lines =
+                describe_accuracy(&deployment, &limit, (&HUNDRED_PER_HOUR, Leeway::default()));
             for (label, words) in &lines {
                 assert!(*label != "proven:" || !words.contains("found"), "{words}");
                 assert!(*label != "worst found:" || !words.contains("proven"), "{words}");
@@ -460,8 +436,7 @@ mod tests {
             lines.into_iter().map(|(label, _)| label).collect::<Vec<_>>()
         };
         let proven = ["proven:", "", "proven:", "", "not proven:", ""];
-        assert_eq!(labels(false), [&proven[..], &["worst found:", "", ""]].concat());
-        assert_eq!(labels(true), ["proven:", "worst found:"]);
+        assert_eq!(labels, [&proven[..], &["worst found:", "", ""]].concat());
     }
 
     #[test]
@@ -469,10 +444,8 @@ mod tests {
         let cluster = cluster(Some(3));
         let deployment = Deployment::new(Some(&cluster), None, UNSTATED);
         let limit = Limit::new("l", HUNDRED_PER_HOUR);
-        for is_short in [false, true] {
-            let words = render(&deployment, &limit, is_short);
-            assert!(!words.contains("exact"), "{words}");
-        }
+        let words = render(&deployment, &limit);
+        assert!(!words.contains("exact"), "{words}");
         assert!(!describe_mode(&deployment, Leeway::default()).contains("exact"));
     }
 
@@ -482,9 +455,9 @@ mod tests {
         let deployment = Deployment::new(Some(&cluster), None, UNSTATED);
         let when_isolated = WhenIsolated::Allow;
         let limit = Limit::new("l", HUNDRED_PER_HOUR).with_when_isolated(when_isolated);
-        let words = render(&deployment, &limit, false);
+        let words = render(&deployment, &limit);
         assert!(!words.contains("sum to the limit"), "{words}");
-        let line = "not proven:   during a partition: an isolated member allows everything\n";
+        let line = "not proven:   during a partition: an isolated node allows everything\n";
         assert!(words.contains(line), "{words}");
     }
 
@@ -495,20 +468,20 @@ mod tests {
             Deployment::new(Some(&three), None, UNSTATED).describe_assumptions(None, UNSTATED);
         assert_eq!(
             by_file,
-            "Bounds are for 3 members, as the file says, `sync_interval` 200 ms, no round trip \
-             measured, since no node was asked:\nmembers are assumed to acknowledge within 20 ms, \
-             and checks to wait for 50 ms at most.\nThe lines `proven` also assume that no late peer \
-             is skipped: only `wait_for_late_peers = true` in [cluster] ensures that.\n"
+            "Bounds are for 3 nodes, as the file says, `sync_interval` 200 ms, no round trip \
+             measured, since no node was asked:\nnodes are assumed to acknowledge within 20 ms, \
+             and checks to wait for 50 ms at most.\nThe lines `proven` also assume that the nodes wait \
+             for every slow peer: only `wait_for_late_peers = true` in [cluster] ensures that.\n"
         );
         let mut waiting = three.clone();
         waiting.member.wait_for_late_peers = true;
         let words =
             Deployment::new(Some(&waiting), None, UNSTATED).describe_assumptions(None, UNSTATED);
-        assert!(words.ends_with("if all members have it.\n"), "{words}");
+        assert!(words.ends_with("if all nodes have it.\n"), "{words}");
         let measured = measured(Some(400));
         let by_node = Deployment::new(Some(&three), Some(&measured), UNSTATED)
             .describe_assumptions(Some(&measured), UNSTATED);
-        let want = "Bounds are for 3 members, as node `a` counts them, `sync_interval` 200 ms, the \
+        let want = "Bounds are for 3 nodes, as node `a` counts them, `sync_interval` 200 ms, the \
                     slowest round trip 400 us:\n";
         assert!(by_node.starts_with(want), "{by_node}");
     }
@@ -517,7 +490,7 @@ mod tests {
     fn suggests_a_running_node_if_the_cluster_size_is_unknown() {
         let cluster = cluster(None);
         let deployment = Deployment::new(Some(&cluster), None, UNSTATED);
-        let words = render(&deployment, &Limit::new("l", HUNDRED_PER_HOUR), false);
+        let words = render(&deployment, &Limit::new("l", HUNDRED_PER_HOUR));
         assert!(words.contains("the file does not say: ask a running node (--addr)"), "{words}");
         assert_eq!(deployment.describe_assumptions(None, UNSTATED), "");
     }

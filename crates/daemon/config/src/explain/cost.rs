@@ -12,15 +12,14 @@ use crate::warnings::Capacity;
 
 const US_PER_SECOND: u128 = 1_000_000;
 
-/// Returns pairs of label and text; an empty label continues the previous line. `is_short` selects
-/// the form for a list of limits. A single member, and a quota that counts nothing, have no lines.
+/// Returns pairs of label and text; an empty label continues the previous line.
+/// A single member, and a quota that counts nothing, have no lines.
 #[deny(clippy::wildcard_enum_match_arm)]
 pub(super) fn describe_cost(
     profile: &ClusterProfile,
     leeway: Leeway,
     quota: &Quota,
     debtor: Debtor,
-    is_short: bool,
 ) -> Vec<(&'static str, String)> {
     let members = profile.members as u64;
     let Some(Capacity { word, units, .. }) = Capacity::of(quota).filter(|_| members > 1) else {
@@ -29,7 +28,7 @@ pub(super) fn describe_cost(
     let mut lines = vec![("at once", describe_idle(leeway, units, members))];
     let denied = match leeway.when_late {
         WhenLate::Deny => "denied for `share`",
-        WhenLate::Allow => "late",
+        WhenLate::Allow => "left to `when_late`",
         _ => unknown_variant(),
     };
     if Duration::from_nanos(profile.round_trip().least_ns) >= profile.wait_needed() {
@@ -38,7 +37,7 @@ pub(super) fn describe_cost(
         lines.push(("beyond that", words));
         return lines;
     }
-    if units < members && leeway.overdraft == 0 && !is_short {
+    if units < members && leeway.overdraft == 0 {
         let words = "on the others, a first check asks every peer: one message to each";
         lines.push(("", words.into()));
     }
@@ -47,22 +46,19 @@ pub(super) fn describe_cost(
     lines.push(("beyond that", format!("a check waits {round_trip}, and at most {needed}")));
     if exceeds_fixed_wait(profile.round_trip()) {
         let fixed = display::duration(DEFAULT_MAX_WAIT);
-        let words = format!("callers that do not opt in get {fixed}, and are {denied}");
+        let words = format!("callers without a `max_wait` get {fixed}, and are {denied}");
         lines.push(("", words));
     }
-    if !is_short {
-        lines.push(("per node", describe_throughput(profile, quota, units)));
-        let most =
-            BucketFit::of(quota, debtor).map_or(units, |it| it.overdraft_max(profile.members));
-        let advice = match (quota.check_overdraft(), leeway.overdraft) {
-            (Err(_), _) => format!("raise `{word}`"),
-            (Ok(()), _) if debtor == Debtor::Everybody => format!("raise `{word}`"),
-            (Ok(()), 0) => format!("raise `{word}`, or give the limit an `overdraft`"),
-            (Ok(()), overdraft) if u64::from(overdraft) >= most => format!("raise `{word}`"),
-            (Ok(()), _) => format!("raise `{word}` or `overdraft`"),
-        };
-        lines.push(("to wait less", advice));
-    }
+    lines.push(("per node", describe_throughput(profile, quota, units)));
+    let most = BucketFit::of(quota, debtor).map_or(units, |it| it.overdraft_max(profile.members));
+    let advice = match (quota.check_overdraft(), leeway.overdraft) {
+        (Err(_), _) => format!("raise `{word}`"),
+        (Ok(()), _) if debtor == Debtor::Everybody => format!("raise `{word}`"),
+        (Ok(()), 0) => format!("raise `{word}`, or give the limit an `overdraft`"),
+        (Ok(()), overdraft) if u64::from(overdraft) >= most => format!("raise `{word}`"),
+        (Ok(()), _) => format!("raise `{word}` or `overdraft`"),
+    };
+    lines.push(("to wait less", advice));
     lines
 }
 
@@ -70,9 +66,9 @@ pub(super) fn describe_cost(
 fn describe_idle(leeway: Leeway, units: u64, members: u64) -> String {
     let share = units / members;
     let admitted = match share.max(leeway.overdraft.into()) {
-        0 => format!("{units} of the {members} members can admit 1 unit"),
-        1 => "a member admits 1 unit".into(),
-        share => format!("a member admits about {share} units"),
+        0 => format!("{units} of the {members} nodes can admit 1 unit"),
+        1 => "a node admits 1 unit".into(),
+        share => format!("a node admits about {share} units"),
     };
     format!("{admitted} of an idle key without asking its peers")
 }
@@ -121,7 +117,7 @@ mod tests {
     fn render(members: usize, us: Option<u64>, quota: &Quota) -> String {
         let profile = ClusterProfile { members, sync_interval_ns: 200_000_000, round_trip_us: us };
         let line = |(what, words): (&str, String)| format!("{what:<13} {words}\n");
-        describe_cost(&profile, Leeway::default(), quota, Debtor::Key, false)
+        describe_cost(&profile, Leeway::default(), quota, Debtor::Key)
             .into_iter()
             .map(line)
             .collect()
@@ -136,10 +132,10 @@ mod tests {
     #[test]
     fn a_small_limit_across_regions_names_its_wait_and_the_remedy() {
         let want = format!(
-            "at once       5 of the 6 members can admit 1 unit of an idle key without asking its \
+            "at once       5 of the 6 nodes can admit 1 unit of an idle key without asking its \
              peers\n              on the others, a first check asks every peer: one message to each\n\
              beyond that   a check waits about one round trip (150 ms), and at most 650 ms\n              \
-             callers that do not opt in get {} ms, and are denied for `share`\n\
+             callers without a `max_wait` get {} ms, and are denied for `share`\n\
              per node      at most 2 units of one key per round trip without waiting\n\
              to wait less  raise `burst`, or give the limit an `overdraft`\n",
             DEFAULT_MAX_WAIT.as_millis()
@@ -162,7 +158,7 @@ mod tests {
         assert_eq!(render(3, None, &Quota::Unlimited), "");
         for round_trip_us in [None, Some(0), Some(400)] {
             let near = render(3, round_trip_us, &bucket(100, 100));
-            assert!(!near.contains("opt in") && !near.contains("every peer"), "{near}");
+            assert!(!near.contains("max_wait") && !near.contains("every peer"), "{near}");
         }
     }
 

@@ -11,7 +11,7 @@ pub(super) fn describe_voters(exact: &ExactConfig, leader: Option<&str>) -> Stri
     let names: Vec<_> = exact.voters.iter().map(|name| quoted(name)).collect();
     let leads = leader.map_or_else(String::new, |name| format!(" Now {} leads.", quoted(name)));
     format!(
-        "The voters {} decide the exact limits, as long as {} of them work.{leads}\n\n",
+        "The voters {} decide the exact limits, as long as {} of them work.{leads}\n",
         names.join(", "),
         names.len() / 2 + 1
     )
@@ -26,7 +26,7 @@ pub(super) fn describe_exact_limit(
     let isolated = match when_isolated {
         WhenIsolated::Deny => "without a leader, denies everything",
         WhenIsolated::Allow => "without a leader, allows everything, which is not exact",
-        WhenIsolated::Split => "without a leader, each member has its own part, which is not exact",
+        WhenIsolated::Split => "without a leader, each node has its own part, which is not exact",
         _ => unknown_variant(),
     };
     let lines: &[_] = match is_member {
@@ -38,7 +38,7 @@ pub(super) fn describe_exact_limit(
             ),
             (
                 "costs",
-                "a round trip to the leader and a commit to disk, unless the key is known to be spent",
+                "a round trip to the leader and a commit to disk, unless the key is known to be exhausted",
             ),
             ("isolated", isolated),
         ],

@@ -16,7 +16,7 @@ pub(super) fn describe_request(live: &LiveSettings) -> Option<String> {
     }
     let row = |what: &str, words: &str| format!("  {what:<13} {words}\n");
     let key = request.key.as_ref().map(describe_source);
-    let mut text = String::from("\nA request that a gateway forwards has `ip`, `host` and:\n");
+    let mut text = String::from("A request that a gateway forwards has `ip`, `host` and:\n");
     text += &row("key", key.as_deref().unwrap_or("from the gateway, or else the address"));
     text.extend(
         request.attributes.iter().map(|(name, it)| row(&quoted(name), &describe_source(it))),

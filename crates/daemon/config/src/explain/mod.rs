@@ -19,18 +19,20 @@ use limiter::internals::{CARRIED, CountedEvent, Leeway, Rule, unknown_variant};
 use limiter::{Limit, Missing, OnExpiry, Override, Quota, Unmatched, WhenIsolated};
 use wire::path::Paths;
 
+pub(crate) use self::accuracy::default_cluster;
 pub use self::accuracy::{ClusterMeasurement, StatedCluster};
-use self::accuracy::{Deployment, default_cluster, describe_mode};
+use self::accuracy::{Deployment, describe_mode};
 use self::conditions::{describe_lists, describe_selector};
 use self::cost::describe_cost;
 use self::customers::{describe_customers, describe_named_plans};
 use self::exact::{describe_exact_limit, describe_voters};
 use self::forwarded::{describe_event, describe_event_accuracy, describe_request};
 use self::overdraft::{describe_fit, describe_overdraft};
-use self::quota::{describe_algorithm, describe_quota};
+use self::quota::{describe_algorithm, describe_quota, describe_refill};
+pub(crate) use self::worst_found::WorstCase;
 pub use self::worst_found::{has_worst_found, worst_overshoot};
 use crate::file::Config;
-use crate::fit::{debtor_of, overdraft_warning};
+use crate::fit::{debtor_of, describe_settings, overdraft_warning};
 use crate::syntax::error::quoted;
 use crate::syntax::section::nearest;
 use crate::syntax::value::show_time;
@@ -64,25 +66,32 @@ impl fmt::Display for UnknownLimit {
     }
 }
 
-/// Describes all limits of `config`, or only the one named `limit` with its overrides. A name of
-/// the form `limit/override`, as in decisions, selects one override.
+/// How much an explanation says.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verbosity {
+    /// What each limit allows and matches, and its warnings.
+    Brief,
+    /// Also its waits, its bounds and their assumptions.
+    Verbose,
+}
+
+/// Describes all limits of `config` in full, or only the one named `limit` with its overrides. A
+/// name of the form `limit/override`, as in decisions, selects one override.
 ///
 /// ```text
 /// limit `search` (line 12)
-///   usually       a key gets 60 at once, and then 20/s
-///   at most       60 at once
-///   cut off       a single node has no peer to lose; give --members for a cluster
-///   lets through  20/s sustained, burst 60, one per 50 ms; empty to full in 3 s
+///   allows        60 at once, then 20/s, per key
 ///   matches       endpoint `POST /search`
 ///   key           one bucket for each `{ip}`
 ///   counts        `requests`
+///   refill        one per 50 ms; empty to full in 3 s
 ///   proven:       on a single node, at most 60 + 20/s x t in any window of t
 /// ```
 ///
 /// # Errors
 /// There is no such limit; the error names the nearest.
 pub fn explain(config: &Config, limit: Option<&str>) -> Result<String, UnknownLimit> {
-    explain_measured(config, limit, None, StatedCluster::default())
+    explain_measured(config, limit, None, StatedCluster::default(), Verbosity::Verbose)
 }
 
 /// Like [`explain`], but computes bounds and costs from the values that a running node `measured`
@@ -90,86 +99,83 @@ pub fn explain(config: &Config, limit: Option<&str>) -> Result<String, UnknownLi
 ///
 /// # Errors
 /// As [`explain`].
-#[deny(clippy::wildcard_enum_match_arm)]
 pub fn explain_measured(
     config: &Config,
     limit: Option<&str>,
     measured: Option<&ClusterMeasurement>,
     stated: StatedCluster,
+    verbosity: Verbosity,
 ) -> Result<String, UnknownLimit> {
     let assumed = stated.members.filter(|_| config.cluster.is_none()).map(|_| default_cluster());
     let deployment =
         Deployment::new(config.cluster.as_ref().or(assumed.as_ref()), measured, stated);
-    let is_short = limit.is_none();
-    let explained = |rule| ExplainedRule::new(config, rule, deployment, is_short);
+    let explained = |rule| ExplainedRule::new(config, rule, deployment, verbosity);
     let rules: Vec<_> = config.plan.rules().iter().filter_map(explained).collect();
-    let mut bounds = deployment.describe_assumptions(measured, stated);
-    if assumed.is_some() {
-        bounds.push_str("The file has no [cluster], so its settings have their defaults.\n");
-    }
-    let leader = measured.and_then(|it| it.leader.as_deref());
-    let voters = config.exact.as_ref().map(|exact| describe_voters(exact, leader));
-    let Some(name) = limit else {
-        let unmatched = match config.plan.unmatched() {
-            Unmatched::Allow => "allowed",
-            Unmatched::Deny => "denied",
-            _ => unknown_variant(),
-        };
-        let mut text = config.cluster.as_ref().map_or_else(String::new, describe_cluster);
-        text.extend(voters);
-        if let Some(share) = config.share() {
-            text.push_str(&format!(
-                "Several clusters divide the limits, and this one has the share `{share}`.\n\n"
-            ));
-        }
-        text.push_str(&format!(
-            "Every limit that matches a request applies; of its overrides, the most specific one \
-             that matches\ndecides in its place. A request that no limit matches is {unmatched}.\n"
-        ));
-        text.push_str(&describe_lists(&config.lists));
-        text.extend(describe_request(&config.live));
-        if !bounds.is_empty() {
-            text.push_str(&format!("\n{bounds}"));
-        }
-        for rule in &rules {
-            text.push('\n');
-            text.push_str(&rule.to_string());
-        }
-        if has_per_request_limit(config) {
-            text.push('\n');
-            text.push_str(&describe_per_request_limit(config));
-        }
-        return Ok(text);
-    };
     let is_selected = |rule: &&ExplainedRule<'_>| {
-        [rule.limit.name(), rule.name, rule.derived_name].contains(&name)
+        limit.is_none_or(|name| [rule.limit.name(), rule.name, rule.derived_name].contains(&name))
     };
-    let mut selected: Vec<_> = rules.iter().filter(is_selected).map(ToString::to_string).collect();
-    if name == CARRIED && has_per_request_limit(config) {
-        selected.push(describe_per_request_limit(config));
+    let selected: Vec<_> = rules.iter().filter(is_selected).collect();
+    let mut paragraphs: Vec<_> = selected.iter().map(ToString::to_string).collect();
+    if limit.is_none_or(|name| name == CARRIED) && has_per_request_limit(config) {
+        paragraphs.push(describe_per_request_limit(config));
     }
-    if selected.is_empty() {
-        return Err(UnknownLimit {
-            name: name.into(),
-            nearest: nearest(name, rules.iter().map(|rule| rule.name)).map(Into::into),
-            known: config
-                .plan
-                .limits()
-                .iter()
-                .map(|limit| quoted(limit.name()))
-                .take(NAMES_SHOWN_MAX)
-                .collect(),
-        });
+    match limit {
+        Some(name) if paragraphs.is_empty() => {
+            let known = config.plan.limits().iter().map(|limit| quoted(limit.name()));
+            return Err(UnknownLimit {
+                name: name.into(),
+                nearest: nearest(name, rules.iter().map(|rule| rule.name)).map(Into::into),
+                known: known.take(NAMES_SHOWN_MAX).collect(),
+            });
+        }
+        Some(_) => {}
+        None => paragraphs.extend(describe_file(config, verbosity)),
     }
-    let blank = if bounds.is_empty() { "" } else { "\n" };
-    let voters = voters.filter(|_| rules.iter().filter(is_selected).any(|rule| rule.is_exact));
-    Ok(format!("{}{bounds}{blank}{}", voters.unwrap_or_default(), selected.join("\n")))
+    if verbosity == Verbosity::Verbose {
+        if limit.is_none() || selected.iter().any(|rule| rule.is_exact) {
+            let leader = measured.and_then(|it| it.leader.as_deref());
+            paragraphs.extend(config.exact.as_ref().map(|exact| describe_voters(exact, leader)));
+        }
+        let mut bounds = deployment.describe_assumptions(measured, stated);
+        if assumed.is_some() {
+            bounds.push_str("The file has no [cluster], so its settings have their defaults.\n");
+        }
+        paragraphs.push(bounds);
+    }
+    paragraphs.retain(|it| !it.is_empty());
+    Ok(paragraphs.join("\n"))
+}
+
+/// Returns the paragraphs about what concerns all limits. Some may be empty.
+#[deny(clippy::wildcard_enum_match_arm)]
+fn describe_file(config: &Config, verbosity: Verbosity) -> Vec<String> {
+    let is_verbose = verbosity == Verbosity::Verbose;
+    let mut general = describe_lists(&config.lists);
+    general.push_str(match config.plan.unmatched() {
+        Unmatched::Allow if !is_verbose && !config.plan.limits().is_empty() => "",
+        Unmatched::Allow => "A request that no limit matches is allowed.\n",
+        Unmatched::Deny => "A request that no limit matches is denied.\n",
+        _ => unknown_variant(),
+    });
+    if is_verbose {
+        general.push_str(
+            "Every limit that matches a request applies; of its overrides, the most specific one \
+             that matches\ndecides in its place.\n",
+        );
+        general.extend(config.share().map(|share| {
+            format!("Several clusters divide the limits, and this one has the share `{share}`.\n")
+        }));
+    }
+    let mut paragraphs = vec![general];
+    paragraphs.extend(describe_request(&config.live));
+    paragraphs.extend(config.cluster.as_ref().filter(|_| is_verbose).map(describe_cluster));
+    paragraphs
 }
 
 /// Describes the built-in per-request limit, [`limiter::internals::CARRIED`].
 const PER_REQUEST_DESCRIPTION: &str = "\
 limit `cl.throttle` (of the Redis and Envoy listeners)
-  lets through  set per request: a token bucket with the parameters of each call
+  allows        set per request: a token bucket with the parameters of each call
   matches       CL.THROTTLE, THROTTLE, and Envoy descriptors with a `limit`
   key           one bucket for each `{key}`, with the parameters of its last call
   counts        `requests`
@@ -202,7 +208,9 @@ struct ExplainedRule<'c> {
     ipv4_prefix: u8,
     evicts: bool,
     leeway: Leeway,
-    /// The lines about what `fit_limits` has chosen.
+    /// The number of nodes for which `fit_limits` has chosen the leeway, if it has.
+    fitted_hosts: Option<usize>,
+    /// Further lines about that choice.
     fitted: Vec<(&'static str, String)>,
     lockout: Option<String>,
     event: Option<&'c CountedEvent>,
@@ -214,7 +222,7 @@ struct ExplainedRule<'c> {
     /// The lines about the rule's table.
     customers: Vec<(&'static str, String)>,
     paths: Paths,
-    is_short: bool,
+    verbosity: Verbosity,
 }
 
 impl<'c> ExplainedRule<'c> {
@@ -223,7 +231,7 @@ impl<'c> ExplainedRule<'c> {
         config: &'c Config,
         rule: &'c Rule,
         deployment: Deployment<'c>,
-        is_short: bool,
+        verbosity: Verbosity,
     ) -> Option<Self> {
         let at = rule.at();
         let limit = config.plan.limits().get(at.limit)?;
@@ -255,7 +263,8 @@ impl<'c> ExplainedRule<'c> {
             uncounted_units_max: deployment.cluster().map_or(0, |_| rule.uncounted_units_max()),
             evicts: rule.evicts(),
             leeway: rule.leeway(),
-            fitted: describe_fit(rule, settings, deployment.members()),
+            fitted_hosts: settings.fitted_hosts,
+            fitted: describe_fit(rule, settings),
             lockout: rule.lockout().filter(|_| counts_units(quota)).map(describe_lockout),
             event: rule.counted_event(),
             status: config.live.denial_statuses.get(limit.name()).copied(),
@@ -263,25 +272,71 @@ impl<'c> ExplainedRule<'c> {
             deployment,
             customers,
             paths,
-            is_short,
+            verbosity,
             ipv4_prefix: rule.ipv4_prefix(),
         })
     }
 
-    /// Returns the labelled lines about cost and accuracy, and the warnings.
-    fn consequences(&self) -> Vec<(&'static str, String)> {
-        let Self { name, limit, quota, leeway, is_short, .. } = *self;
-        let selector = self.exception.map_or(limit.selector(), |it| &it.selector);
-        let mut warned = Vec::from_iter(warnings::for_endpoint(self.paths, name, selector));
+    /// Whether the members of a cluster divide the rule's units.
+    fn has_shares(&self) -> bool {
+        !self.is_exact && !self.is_per_node && self.event.is_none()
+    }
+
+    /// The values of `overdraft` and `when_late`, where they have an effect or the reader asks.
+    fn settings(&self) -> Option<String> {
+        let has_effect = self.has_shares() && !self.is_alone();
+        let is_asked_for = self.verbosity == Verbosity::Verbose && self.fitted_hosts.is_some();
+        if !counts_units(self.quota) || !(has_effect || is_asked_for) {
+            return None;
+        }
+        let values = describe_settings(self.leeway);
+        Some(match self.fitted_hosts {
+            Some(hosts) => format!("{values} (defaults for {hosts} nodes)"),
+            None => values,
+        })
+    }
+
+    /// Returns the labelled lines about cost and accuracy.
+    fn details(&self) -> Vec<(&'static str, String)> {
+        let Self { limit, quota, leeway, .. } = *self;
+        let mut lines = self.fitted.clone();
+        lines.extend(describe_refill(quota).map(|words| ("refill", words)));
         if self.is_per_node {
-            let warned = warned.into_iter().map(|words| ("warning:", words));
-            return [("per node", PER_NODE.to_owned())].into_iter().chain(warned).collect();
+            lines.push(("per node", PER_NODE.to_owned()));
+            return lines;
         }
         if let Some(event) = self.event {
-            let when_isolated = self.deployment.cluster().map(|_| limit.when_isolated());
-            let lines = counts_units(quota).then(|| describe_event_accuracy(event, when_isolated));
-            let warned = warned.into_iter().map(|words| ("warning:", words));
-            return lines.into_iter().flatten().chain(warned).collect();
+            if counts_units(quota) {
+                let when_isolated = self.deployment.cluster().map(|_| limit.when_isolated());
+                lines.extend(describe_event_accuracy(event, when_isolated));
+            }
+            return lines;
+        }
+        lines.extend(self.modes());
+        lines.extend(describe_overdraft(leeway, quota, self.deployment.members()));
+        if self.is_exact {
+            if quota.algorithm().is_some() {
+                let is_member = self.deployment.cluster().is_some();
+                lines.extend(describe_exact_limit(is_member, limit.when_isolated()));
+            }
+            return lines;
+        }
+        // No check waits for a shadow limit.
+        if let Deployment::Cluster(_, profile) = &self.deployment
+            && !limit.is_shadow()
+        {
+            lines.extend(describe_cost(profile, leeway, quota, debtor_of(limit)));
+        }
+        lines.extend(accuracy::describe_accuracy(&self.deployment, limit, (quota, leeway)));
+        lines
+    }
+
+    fn warnings(&self) -> Vec<String> {
+        let Self { name, limit, quota, leeway, may_be_fitted, .. } = *self;
+        let selector = self.exception.map_or(limit.selector(), |it| &it.selector);
+        let mut warned = Vec::from_iter(warnings::for_endpoint(self.paths, name, selector));
+        if !self.has_shares() {
+            return warned;
         }
         let members = self.deployment.members();
         let debtor = debtor_of(limit);
@@ -291,20 +346,9 @@ impl<'c> ExplainedRule<'c> {
             quota,
             members,
             debtor,
-            self.may_be_fitted,
+            may_be_fitted,
         ));
-        let mut lines = self.modes();
-        lines.extend(describe_overdraft(leeway, quota, members));
-        if self.is_exact {
-            let counts = quota.algorithm().map(|_| self.deployment.cluster().is_some());
-            lines.extend(
-                counts.into_iter().flat_map(|it| describe_exact_limit(it, limit.when_isolated())),
-            );
-        } else if let Deployment::Cluster(cluster, profile) = &self.deployment {
-            // No check waits for a shadow limit.
-            if !limit.is_shadow() {
-                lines.extend(describe_cost(profile, leeway, quota, debtor, is_short));
-            }
+        if let Deployment::Cluster(cluster, profile) = &self.deployment {
             warned.extend(warnings::for_rule(name, quota, profile));
             warned.extend(warnings::for_rule_across_regions(
                 name,
@@ -314,16 +358,7 @@ impl<'c> ExplainedRule<'c> {
                 profile.members,
             ));
         }
-        if !self.is_exact {
-            lines.extend(accuracy::describe_accuracy(
-                &self.deployment,
-                limit,
-                (quota, leeway),
-                is_short,
-            ));
-        }
-        lines.extend(warned.into_iter().map(|words| ("warning:", words)));
-        lines
+        warned
     }
 
     /// The lines about the accuracy and `when_isolated`. An exact limit has its own.
@@ -337,7 +372,7 @@ impl<'c> ExplainedRule<'c> {
             WhenIsolated::Split if is_alone => "",
             WhenIsolated::Allow if is_alone => "allows everything, once in a cluster",
             WhenIsolated::Deny if is_alone => "denies everything, once in a cluster",
-            WhenIsolated::Split => "continues with the partition quota of its group",
+            WhenIsolated::Split => "n of N nodes that still reach each other use n/N of the limit",
             WhenIsolated::Allow => "allows everything, and counts it",
             WhenIsolated::Deny => "denies everything",
             _ => unknown_variant(),
@@ -379,7 +414,6 @@ impl fmt::Display for ExplainedRule<'_> {
         for (what, words) in self.answers() {
             row(what, &words)?;
         }
-        row("lets through", &describe_quota(self.quota))?;
         match self.share.filter(|_| self.quota.algorithm().is_some()) {
             Some((share, Some(whole))) => {
                 row("share", &format!("`{share}` of {}", describe_quota(whole)))?;
@@ -418,13 +452,10 @@ impl fmt::Display for ExplainedRule<'_> {
         if self.limit.missing() == Missing::Deny {
             row("missing", "denies a request that lacks an attribute of the key")?;
         }
-        self.fitted.iter().try_for_each(|(what, words)| row(what, words))?;
         if !self.evicts && !self.limit.is_exact() && counts_units(self.quota) {
             row("evicts", "nothing, so a flood of keys can lock new ones out")?;
         }
-        if self.limit.is_shadow() {
-            row("shadow", "counted and reported, decides nothing")?;
-        } else if let Some(lockout) = &self.lockout {
+        if let Some(lockout) = self.lockout.as_ref().filter(|_| !self.limit.is_shadow()) {
             row("lockout", lockout)?;
         }
         if let Some(status) =
@@ -435,28 +466,31 @@ impl fmt::Display for ExplainedRule<'_> {
         if !self.limit.has_headers() {
             row("headers", "leave it out; its denial has only `Retry-After`")?;
         }
-        for (what, words) in self.consequences() {
-            row(what, &words)?;
+        if let Some(settings) = self.settings() {
+            row("settings", &settings)?;
         }
-        Ok(())
+        if self.verbosity == Verbosity::Verbose {
+            self.details().iter().try_for_each(|(what, words)| row(what, words))?;
+        }
+        self.warnings().iter().try_for_each(|words| row("warning:", words))
     }
 }
 
-/// Returns a paragraph about the cluster, followed by a blank line.
+/// Returns a paragraph about the cluster.
 fn describe_cluster(cluster: &ClusterConfig) -> String {
     let peers: Vec<_> = cluster.member.peers.iter().map(|peer| quoted(peer)).collect();
     let begins = match cluster.expected_members() {
-        Some(members) => format!("begins with {members} members"),
-        None => "begins with as many members as that name resolves to".into(),
+        Some(members) => format!("begins with {members} nodes"),
+        None => "begins with as many nodes as that name resolves to".into(),
     };
     let isolated = cluster.member.forget_isolated_after.map_or_else(
         || "unless it is isolated itself".to_owned(),
         |time| format!("or for {} if it is isolated itself", show_time(time.as_nanos(), 1)),
     );
     format!(
-        "A member of the cluster {} that peers reach at `{}` and that looks for peers at {}.\nIt \
-         {begins}, sends them its usage every {}, and forgets one that is missing for \
-         {}\n{isolated}.\n\n",
+        "A node of the cluster {} that peers reach at `{}` and that looks for peers at {}.\nIt \
+         {begins}, sends them its usage every {}, and removes one that is missing for \
+         {}\n{isolated}.\n",
         quoted(&cluster.member.cluster),
         cluster.member.listen,
         peers.join(", "),
@@ -513,28 +547,24 @@ when_isolated = "allow"
         let words = explain(&config(), Some("per-key")).expect("an explanation");
         let want = "\
 limit `per-key` (line 4)
-  usually       a key gets 100 at once, and then 100/h
-  at most       100 at once
-  cut off       a single node has no peer to lose; give --members for a cluster
-  lets through  100/h sustained, burst 100, one per 36 s; empty to full in 1 h
+  allows        100 at once, then 100/h, per key
   matches       every request
   key           one bucket for each `{key}`
   counts        `requests`
+  refill        one per 36 s; empty to full in 1 h
   proven:       on a single node, at most 100 + 100/h x t in any window of t
 
 override `per-key/pro` (line 7)
-  usually       a key gets 40 at once, and then 10 per 3 s
-  at most       40 at once
-  cut off       a single node has no peer to lose; give --members for a cluster
-  lets through  10 per 3 s sustained, burst 40, one per 300 ms; empty to full in 12 s
+  allows        40 at once, then 10 per 3 s, per key
   matches       attribute `is` is `x`, and key is `a` or `b` or `c` or `d` or `e` or one of 1 more
   of            what limit `per-key` matches: every request
   key           one bucket for each `{key}`, separate from the limit's
   counts        `requests`
+  refill        one per 300 ms; empty to full in 12 s
   proven:       on a single node, at most 40 + 10 per 3 s x t in any window of t
 
 override `per-key/~2` (line 14)
-  lets through  everything
+  allows        everything
   matches       endpoints that begin like `/health/*`
   of            what limit `per-key` matches: every request
   key           one bucket for each `{key}`, separate from the limit's
@@ -548,16 +578,13 @@ override `per-key/~2` (line 14)
         let words = explain(&config(), Some("login")).expect("an explanation");
         let want = "\
 limit `login` (line 19)
-  usually       a key gets 5 at once, and then 5 per 15 min
-  at most       5 at once
-  cut off       a single node has no peer to lose; give --members for a cluster
-                all that only without `shadow`; today everything passes
-  lets through  5 per 15 min sustained, burst 5, one per 3 min; empty to full in 15 min
+  shadow        only counts and reports, so every request passes
+  allows        5 at once, then 5 per 15 min, per key
   matches       endpoints of the form `POST /users/{id}/login`
   key           one bucket for each `{ip}`, IPv6 addresses by their first 64 bits
   counts        `tries`
   missing       denies a request that lacks an attribute of the key
-  shadow        counted and reported, decides nothing
+  refill        one per 3 min; empty to full in 15 min
   isolated      allows everything, once in a cluster
   proven:       on a single node, at most 5 + 5 per 15 min x t in any window of t
 ";
@@ -573,7 +600,7 @@ limit `login` (line 19)
             Quota::FixedWindow { limit: 1_000, window: Window::Calendar(calendar) }
         };
         let week = limiter::CalendarSpan::Week(limiter::Weekday::Sunday);
-        let bucket = "50/s sustained, burst 100, one per 20 ms; empty to full in 2 s";
+        let bucket = "50/s, burst 100";
         let cases = [
             (Quota::Deny, "nothing", ""),
             (Quota::TokenBucket { rate, burst: 100 }, bucket, ""),
@@ -635,17 +662,16 @@ limit `login` (line 19)
         let config = config.unwrap_or_else(|e| panic!("{e}"));
         let words = explain(&config, None).expect("an explanation");
         let want = "\
-A member of the cluster `edge` that peers reach at `127.0.0.1:7401` and that looks for peers at \
+A node of the cluster `edge` that peers reach at `127.0.0.1:7401` and that looks for peers at \
 `edge-1:7401`, `edge-2:7401`.
-It begins with 2 members, sends them its usage every 200 ms, and forgets one that is \
+It begins with 2 nodes, sends them its usage every 200 ms, and removes one that is \
 missing for 10 s
 or for 10 s if it is isolated itself.
-
-Every limit that matches";
-        assert!(words.starts_with(want), "{words}");
+";
+        assert!(words.contains(want), "{words}");
         let one = explain(&config, Some("per-key/pro")).expect("an explanation");
-        assert!(one.contains("  accuracy      balanced: each member spends its share"), "{one}");
-        assert!(one.contains("  isolated      continues with the partition quota"), "{one}");
+        assert!(one.contains("  accuracy      no overdraft: each node may use its share"), "{one}");
+        assert!(one.contains("  isolated      n of N nodes that still reach"), "{one}");
         let login = explain(&config, Some("login")).expect("an explanation");
         assert!(login.contains("  isolated      allows everything, and counts it\n"), "{login}");
 

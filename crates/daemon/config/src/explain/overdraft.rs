@@ -10,22 +10,13 @@ use crate::table::limits::LimitSettings;
 use crate::table::reservations::counts_units;
 use crate::warnings::Capacity;
 
-/// Returns the labelled lines about the values that `fit_limits` has given `rule` and its plans. All
-/// other lines assume so many `members`.
-pub(super) fn describe_fit(
-    rule: &Rule,
-    settings: &LimitSettings,
-    members: Option<usize>,
-) -> Vec<(&'static str, String)> {
+/// Returns the lines that follow the settings of `rule`, if `fit_limits` has chosen them.
+pub(super) fn describe_fit(rule: &Rule, settings: &LimitSettings) -> Vec<(&'static str, String)> {
     let is_limit = rule.at().override_index.is_none();
-    let Some(hosts) = settings.fitted_hosts.filter(|_| counts_units(rule.quota())) else {
+    if settings.fitted_hosts.is_none() || !counts_units(rule.quota()) || !is_limit {
         return Vec::new();
-    };
-    let mut lines =
-        vec![("fitted", format!("to {hosts} hosts: {}", describe_settings(rule.leeway())))];
-    if !is_limit {
-        return lines;
     }
+    let mut lines = Vec::new();
     for plan in settings.customers.iter().flat_map(|source| source.plans()) {
         if let Some(name) = plan.name.as_deref().filter(|_| counts_units(&plan.quota)) {
             let values = describe_settings(rule.leeway_of_plan(plan));
@@ -35,9 +26,6 @@ pub(super) fn describe_fit(
     if rule.leeway().when_late == WhenLate::Allow {
         let words = "if you set `overdraft` or raise `burst`, write `when_late` too, to keep it";
         lines.push(("", words.into()));
-    }
-    if let Some(members) = members.filter(|members| *members != hosts) {
-        lines.push(("", format!("the other figures are for {members} hosts; see --members")));
     }
     lines
 }
@@ -59,13 +47,13 @@ pub(super) fn describe_overdraft(
         (
             "overdraft",
             format!(
-                "each member of a cluster admits {units} of a key without asking, even if its share is less"
+                "each node of a cluster admits {units} of a key without asking, even if its share is less"
             ),
         ),
         (
-            "price",
+            "overshoot",
             format!(
-                "a key that calls all members at once {}",
+                "a key that calls all nodes at once {}",
                 describe_price(alone, quota, burst, members)
             ),
         ),
@@ -79,7 +67,7 @@ pub(super) fn describe_overdraft(
                 ),
             ),
             (
-                "price",
+                "overshoot",
                 format!("with that, such a key {}", describe_price(leeway, quota, burst, members)),
             ),
         ]);

@@ -18,11 +18,7 @@ pub(super) fn describe_quota(quota: &Quota) -> String {
         Quota::Unlimited => "everything".into(),
         Quota::Carried => "set per request".into(),
         Quota::TokenBucket { rate, burst } | Quota::LeakyBucket { rate, burst, .. } => {
-            let (period, count) = (u128::from(rate.period_ns), u128::from(rate.count));
-            let (one, full) =
-                (show_time(period, count), show_time(period * u128::from(*burst), count));
-            let rate = show_rate(*rate);
-            format!("{rate} sustained, burst {burst}, one per {one}; empty to full in {full}")
+            format!("{}, burst {burst}", show_rate(*rate))
         }
         Quota::FixedWindow { limit, window } => match window {
             Window::Period(ns) => {
@@ -45,6 +41,18 @@ pub(super) fn describe_quota(quota: &Quota) -> String {
         }
         _ => unknown_variant(),
     }
+}
+
+/// Describes how fast a bucket refills. Other quotas return `None`.
+pub(super) fn describe_refill(quota: &Quota) -> Option<String> {
+    let (Quota::TokenBucket { rate, burst } | Quota::LeakyBucket { rate, burst, .. }) = quota
+    else {
+        return None;
+    };
+    let period_ns = u128::from(rate.period_ns);
+    let one = show_time(period_ns, rate.count.into());
+    let full = show_time(period_ns * u128::from(*burst), rate.count.into());
+    Some(format!("one per {one}; empty to full in {full}"))
 }
 
 /// Describes how the algorithm counts. Empty if [`describe_quota`] leaves nothing to add.

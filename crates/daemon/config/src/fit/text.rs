@@ -30,7 +30,7 @@ pub(crate) fn describe_price(
 ) -> String {
     let members = members.filter(|members| *members > 1);
     let price = leeway.price(members.unwrap_or(2), burst);
-    let each = if members.is_some() { "" } else { " for each member but the first" };
+    let each = if members.is_some() { "" } else { " for each node but the first" };
     let repayment = match quota {
         Quota::TokenBucket { rate, .. } | Quota::LeakyBucket { rate, .. } => {
             let ns = u128::from(price) * u128::from(rate.period_ns);

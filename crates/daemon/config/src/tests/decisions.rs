@@ -53,7 +53,7 @@ fn twenty_per_second_is_enforced_and_explained_as_written() {
     let later = (1..=10_000_u64).filter(|ms| passes(&limiter, ms * 1_000_000, "/", "k")).count();
     assert_eq!(later, 200);
     let words = explain(&accepted(text), None).expect("an explanation");
-    assert!(words.contains("20/s sustained, burst 60, one per 50 ms"), "{words}");
+    assert!(words.contains("60 at once, then 20/s") && words.contains("one per 50 ms"), "{words}");
 }
 
 #[test]

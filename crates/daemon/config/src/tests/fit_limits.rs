@@ -294,11 +294,14 @@ fn explain_and_the_preview_show_the_values_with_their_price() {
     let price =
         "can get 1500 units more than the limit, and then waits 15 min longer to repay that";
     let text = explain(&with, None).unwrap();
-    assert!(text.contains(&format!("to 16 hosts: {values}")) && text.contains(price), "{text}");
+    assert!(
+        text.contains(&format!("{values} (defaults for 16 nodes)")) && text.contains(price),
+        "{text}"
+    );
 
     let (changes, losses) = compare(&unfitted(16, "rate = '100/min'"), &with);
     assert!(
-        changes[0].contains("`overdraft`: 0 -> 6") && changes[0].ends_with(price),
+        changes[0].contains("`overdraft`: 0 -> 6") && changes[0].ends_with(" -> 1600 at once"),
         "{changes:?}"
     );
     assert_eq!(losses, [""; 0]);
@@ -306,10 +309,26 @@ fn explain_and_the_preview_show_the_values_with_their_price() {
     let edited = fitted(16, "", "rate = '50/min';[[limit]];name = 'b';rate = '100/min'");
     let [lowered, added] = compare(&with, &edited).0.try_into().unwrap();
     assert!(lowered.starts_with("a tightens") && lowered.contains("6 -> 3"), "{lowered}");
-    assert!(added.contains(values) && added.ends_with(price), "{added}");
+    assert!(
+        added.contains(values) && added.ends_with("worst case on 16 nodes: 1600 at once"),
+        "{added}"
+    );
 
     let (changes, _) = compare(&fitted(16, "", "rate = '100/min';burst = 101"), &with);
     assert!(changes[0].starts_with("a changes"), "a lower burst has brought `when_late`");
+}
+
+/// After a larger burst, the preview named only the 32 units of the overdraft.
+#[test]
+fn the_preview_shows_the_worst_case_of_explain() {
+    let old = fitted(5, "", "rate = '100/min'");
+    for (settings, worst) in [("burst = 200", 600), ("burst = 200;when_late = 'allow'", 1000)] {
+        let new = fitted(5, "", &format!("rate = '100/min';{settings}"));
+        let [change] = compare(&old, &new).0.try_into().unwrap();
+        assert!(change.contains(&format!("on 5 nodes: 500 -> {worst} at once")), "{change}");
+        let text = explain(&new, None).unwrap();
+        assert!(text.contains(&format!("worst case    {worst} at once")), "{text}");
+    }
 }
 
 /// The preview named the limit's price of 240, where a plan's was 4,000.
@@ -324,15 +343,15 @@ fn the_preview_shows_the_largest_price_in_a_table() {
         bundle.parse(Path::new("c.toml"), &node("a")).unwrap()
     };
     let with = config("", "1000/min", "");
-    for (old, new, owner, price) in [
-        (&config(UNFITTED, "1000/min", ""), &with, "of the plan `pro`", 4000),
-        (&with, &config("", "2000/min", ""), "of the plan `pro`", 8000),
-        (&with, &config("", "1000/min", "ann,,50/s\ncy,,3000/min"), "burst 3000)", 12000),
+    for (old, new, owner, worst) in [
+        (&config(UNFITTED, "1000/min", ""), &with, "the plan `pro`", 5000),
+        (&with, &config("", "2000/min", ""), "the plan `pro`", 10000),
+        (&with, &config("", "1000/min", "ann,,50/s\ncy,,3000/min"), "burst 3000)", 15000),
     ] {
         let [change] = compare(old, new).0.try_into().unwrap();
-        let want = format!("{owner} that calls 5 members at once can get {price} units more");
+        let want = format!("{owner}: {worst} at once");
         assert!(change.contains(&want), "{change}");
     }
     let [change] = compare(&with, &config("", "1000/min", "ann,pro,")).0.try_into().unwrap();
-    assert!(!change.contains("price"), "{change}");
+    assert!(!change.contains("worst case"), "{change}");
 }

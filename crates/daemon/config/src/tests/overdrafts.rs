@@ -75,7 +75,8 @@ fn a_large_overdraft_of_a_window_gets_a_warning() {
 fn explain_states_the_price() {
     let explained = |text: &str, members| {
         let stated = crate::StatedCluster { members, round_trip_us: None };
-        crate::explain_measured(&accepted(text), None, None, stated).unwrap()
+        crate::explain_measured(&accepted(text), None, None, stated, crate::Verbosity::Verbose)
+            .unwrap()
     };
     for (text, members, want) in [
         (
@@ -91,7 +92,7 @@ fn explain_states_the_price() {
         (
             format!("{API}{LATE}"),
             None,
-            "can get 8 units more than the limit for each member but the first",
+            "can get 8 units more than the limit for each node but the first",
         ),
         (format!("{API}{LATE}"), None, "proven:       on a single node, at most 100 + "),
         (
@@ -103,5 +104,5 @@ fn explain_states_the_price() {
         let text = explained(&text, members);
         assert!(text.contains(want), "{text}");
     }
-    assert!(!explained(&format!("{API}overdraft = 0\n"), Some(6)).contains("price"));
+    assert!(!explained(&format!("{API}overdraft = 0\n"), Some(6)).contains("overshoot"));
 }

@@ -44,9 +44,9 @@ fn it_is_fitted_with_eviction_only_and_explained_for_each_host() {
     let text = explain(&config, Some("a")).unwrap();
     let text = Vec::from_iter(text.split_whitespace()).join(" ");
     for words in [
-        "100 at once, and then 100/min, on each host",
-        "500 at once, and then 500/min, on all 5 hosts together",
-        "a lone host keeps its whole limit",
+        "100 at once, then 100/min, per key on each node",
+        "500 at once, then 500/min, on all 5 nodes together",
+        "an isolated node keeps its whole limit",
     ] {
         assert!(text.contains(words), "{text}");
     }

@@ -148,11 +148,9 @@ fn both_the_whole_limit_and_the_part_are_explained() {
     let words = explain(&config, None).expect("an explanation");
     for want in [
         "Several clusters divide the limits, and this one has the share `2 of 3`.",
-        "  lets through  100 per 3 s sustained, burst 17, one per 30 ms; \
-         empty to full in 510 ms\n  \
-         share         `2 of 3` of 100/s sustained, burst 50, one per 10 ms; \
-         empty to full in 500 ms",
-        "  share         `2 of 3` of 1000/s sustained, burst 1000",
+        "  allows        17 at once, then 100 per 3 s, per key\n",
+        "  share         `2 of 3` of 100/s, burst 50\n",
+        "  share         `2 of 3` of 1000/s, burst 1000",
         "  share         `2 of 3` of 10 in each window of 1 d",
         "  share         all: each cluster enforces the whole limit",
     ] {

@@ -145,10 +145,7 @@ fn few_slots_and_a_short_lease_cause_no_warning() {
 fn explains_slots_lease_and_memory() {
     let want = "\
 limit `a` (line 2)
-  usually       a key gets 10 calls at a time, each with a lease of 2 min
-  at most       10 at once
-  cut off       a single node has no peer to lose; give --members for a cluster
-  lets through  10 calls at a time, each with a lease of 2 min
+  allows        10 calls at a time, each with a lease of 2 min, per key
   algorithm     concurrency: a slot is free again when its reservation is settled or expires; \
                 80 B for a bucket with all slots taken, in addition to its entry and the \
                 reservations
@@ -175,22 +172,20 @@ fn states_the_accuracy_of_a_cluster_in_slots() {
     let text = member("expect = 3", "concurrency = 1000");
     let linked = worst_found(3, |worst| worst.undisturbed.permille).undisturbed.permille;
     let faulty = worst_found(3, |worst| worst.disturbed.permille).disturbed.permille;
-    let short = explained(&text, None);
-    let want = format!("worst found:  {linked} slots above the limit, {faulty} with partitions");
-    assert!(short.contains(&want), "{short}");
     let long = explained(&text, Some("a"));
     for want in [
         &format!("worst found:  {linked} slots ("),
-        ") above the limit while every member reached all others\n",
+        &format!("  {faulty} slots ("),
+        ") above the limit while every node reached all others\n",
         "proven:       during a partition, the quotas of all groups sum to the limit,\n",
-        "not proven:   a ceiling for the slots of a cluster\n",
+        "not proven:   a bound for the slots of a cluster\n",
         "the search used token buckets",
     ] {
         assert!(long.contains(want), "{want}: {long}");
     }
-    assert!(!short.contains("burst") && !long.contains("rate x t"), "{short}{long}");
+    assert!(!long.contains("burst") && !long.contains("rate x t"), "{long}");
     let open = explained(&text.replace("= 1000", "= 1000\nwhen_isolated = \"allow\""), Some("a"));
-    assert!(open.contains("an isolated member allows everything"), "{open}");
+    assert!(open.contains("an isolated node allows everything"), "{open}");
     let alone = explained(&member("expect = 1", "concurrency = 1"), Some("a"));
-    assert!(alone.contains("1 slot taken at a time, while it is the only member"), "{alone}");
+    assert!(alone.contains("1 slot taken at a time, while it is the only one"), "{alone}");
 }

@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use clap::Args;
 use clap::builder::RangedU64ValueParser;
-use config::{ClusterMeasurement, Config, MEMBERS_MAX, StatedCluster, display, parse_time};
+use config::{
+    ClusterMeasurement, Config, MEMBERS_MAX, StatedCluster, Verbosity, display, parse_time,
+};
 use server::report::limits::limits_hash;
 use server::report::status::NodeStatusJson;
 use serving::node::labels::ListenerKind;
 
 use super::config_file::FILE_HELP;
-use super::explain_terms::format_terms;
 use super::http_client::TargetArgs;
 use super::local_node::listens_at;
 use super::status::{fetch, format_limit};
@@ -41,10 +42,13 @@ pub(crate) struct ExplainArgs {
     /// Number of members to assume [default: that of the running node, else that of the file]
     #[arg(long, value_name = "COUNT", value_parser = RangedU64ValueParser::<usize>::new().range(1..=MEMBERS_MAX as u64))]
     members: Option<usize>,
-    /// Slowest round trip between members to assume, such as 150ms [default: that of the running
-    /// node]
+    /// Slowest round trip between members to assume, such as 150ms; implies --verbose [default:
+    /// that of the running node]
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     round_trip: Option<u64>,
+    /// Also show how long checks wait, the proven bounds, and their assumptions
+    #[arg(long)]
+    verbose: bool,
 }
 
 impl ExplainArgs {
@@ -83,11 +87,12 @@ impl ExplainArgs {
         }
         let status = fetch(&self.target);
         let measured = status.as_ref().ok().and_then(|status| measured_by(status, &config));
-        match config::explain_measured(&config, self.limit.as_deref(), measured.as_ref(), stated) {
-            Ok(text) => {
-                output.print_line(&text.trim_end());
-                output.print(format_terms(&text).as_bytes());
-            }
+        // A round trip changes little but the lines about waits.
+        let is_verbose = self.verbose || round_trip_us.is_some();
+        let verbosity = if is_verbose { Verbosity::Verbose } else { Verbosity::Brief };
+        let limit = self.limit.as_deref();
+        match config::explain_measured(&config, limit, measured.as_ref(), stated, verbosity) {
+            Ok(text) => output.print_line(&text.trim_end()),
             Err(unknown) => {
                 output.print_error(&unknown);
                 return Exit::Refused;

@@ -25,7 +25,6 @@ pub(crate) mod demo;
 pub(crate) mod diff;
 mod exact_text;
 pub(crate) mod explain;
-mod explain_terms;
 mod fleet_text;
 mod hints;
 mod http_client;

@@ -63,7 +63,7 @@ impl StarterFlags {
         };
         format!(
             r#"# A running node reloads its limits when you save this file. `rlnode validate` checks it.
-# A limit needs only a name and a rate. `rlnode explain` shows the rest, and its price.
+# A limit needs only a name and a rate. `rlnode explain` shows what it allows, and its worst case.
 
 [listen]
 {listen}{access}{cluster}

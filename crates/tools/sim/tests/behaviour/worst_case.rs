@@ -1,4 +1,4 @@
-//! No flood beats the line `at most` of `rlnode explain`, under the default settings and while hosts
+//! No flood beats the line `worst case` of `rlnode explain`, under the default settings and while hosts
 //! pause without losing a link.
 
 use std::ops::Range;
@@ -171,7 +171,7 @@ fn parse(top: &str, nodes: usize, limit: &str) -> config::Config {
 
 fn line_at_most(config: &config::Config) -> u64 {
     let text = config::explain(config, None).unwrap();
-    let (_, line) = text.split_once("\n  at most ").unwrap();
+    let (_, line) = text.split_once("\n  worst case ").unwrap();
     line.split_whitespace().next().unwrap().parse().unwrap()
 }
 
