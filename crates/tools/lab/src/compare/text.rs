@@ -1,6 +1,7 @@
 //! Formats a comparison of algorithms as text, with one line per algorithm.
 
 use std::fmt::Write;
+use std::ops::Range;
 
 use config::display::duration_ms;
 use config::show_rate;
@@ -64,7 +65,18 @@ pub(super) fn figure_rows(report: &ComparisonReport) -> Vec<Vec<String>> {
             ]),
         }
     }
+    drop_repeated_period(&mut rows, 5..6);
     rows
+}
+
+/// Removes the `columns` about the limit's period if that is one of the fixed times before them.
+fn drop_repeated_period(rows: &mut [Vec<String>], columns: Range<usize>) {
+    if !rows[0][..columns.start].contains(&rows[0][columns.start]) {
+        return;
+    }
+    for row in rows.iter_mut().filter(|row| row.len() >= columns.end) {
+        row.drain(columns.clone());
+    }
 }
 
 fn row(name: &str, figures: &AlgorithmFigures, slots: usize) -> Vec<String> {
@@ -171,6 +183,7 @@ pub(super) fn cluster_rows(period: &str, algorithms: &[AlgorithmReport]) -> Vec<
             grouped(alone.worst_period),
         ]);
     }
+    drop_repeated_period(&mut rows, 6..8);
     rows
 }
 
@@ -271,6 +284,12 @@ mod tests {
         let mut text = String::new();
         table(&mut text, &[rows, vec![vec!["d".into(), "cannot: it is long".into()]]].concat());
         assert_eq!(text, "     n  chart\nab  10  |x\nc    7  |yy\nd   cannot: it is long\n");
+    }
+
+    #[test]
+    fn a_period_of_two_seconds_has_no_columns_of_its_own() {
+        assert_eq!(cluster_rows("2 s", &[])[0][4..], ["worst 2 s", "exact"]);
+        assert_eq!(cluster_rows("1 s", &[])[0][4..], ["worst 2 s", "exact", "worst 1 s", "exact"]);
     }
 
     #[test]
