@@ -35,7 +35,7 @@ await enter("search-key", "secret-");
 await shows("#search-note", /No denials were found/);
 await enter("search-key", "banned");
 // On a busy machine, the member that has the ban may answer too late. The page then says so.
-await shows("#history", /\(no limit\)\s+3\s+banned\s+b\s+\d+ \w+ \d\d:\d\d|Gap on [^:]*\b(b|more)\b[^:]*: no answer/);
+await shows("#history", /\(no limit\)\s+3\s+banned\s+b\s+\d{4}-\d\d-\d\d \d\d:\d\d:\d\d UTC|Gap on b: no answer/);
 
 mkdirSync(screenshots, { recursive: true });
 for (const width of [390, 960, 1600]) {
@@ -88,7 +88,7 @@ const added = {
   cluster: "rlnode",
   notices: [{ subjects: ["a"], text: "is open" }],
   traffic: [0, 600, 605].map((at_s) => ({ at_s, admitted: at_s ? 10 : 50000, denied: 0 })),
-  limits: [{ name: "login", exact: true, checks: 21, denied: 21, skipped: 0, denials: { keys, unlisted_max: 0 } }],
+  limits: [{ name: "login", exact: true, checks: 21, denied: 21, skipped: 0 }],
   denials: [
     { node: "a", limit_name: "login/<img>", by: "*", shared: true, reason: "share", count: 2, first_ms: 1, last_ms: 2 },
     { node: "a", limit_name: "mine", by: "{key}", shared: false, reason: "limit", count: 3, first_ms: 1, last_ms: 1 },
@@ -97,8 +97,9 @@ const added = {
   gaps: [{ node: "a", cause: "overwritten", limit: "login" }],
   missing: ["tenant"],
 };
+const top = { limits: [{ name: "login", denials: { keys, unlisted_max: 0 }, checks: { keys, unlisted_max: 0 } }] };
 const addToResponses = (fields) => evaluate(`Response.prototype.json = async function () {
-  return { ...JSON.parse(await this.text()), ...${JSON.stringify(fields)} };
+  return { ...JSON.parse(await this.text()), ...(this.url.includes("v1/top") ? ${JSON.stringify(top)} : ${JSON.stringify(fields)}) };
 }`);
 await addToResponses(added);
 await shows("#title", /^rlnode$/);
@@ -111,7 +112,7 @@ assert.doesNotMatch(await evaluate("chart.textContent"), /K/);
 await enter("search-key", "bob");
 await shows("#denials", /login\/<img>\s+2\s+the leader did not answer.*all callers together/);
 await shows("#denials", /mine\s+3.*may be those of others.*login/s);
-await shows("#search-note", /incomplete\. Gap on a \(login\): a flood.*count by tenant were not searched/);
+await shows("#search-note", /incomplete\. .*count by tenant were not searched.*\nGap on a \(login\): newer denials/);
 await press("Tab");
 await send("Input.insertText", { text: "acme" });
 await press("Enter");
@@ -120,8 +121,9 @@ const search = of("Network.requestWillBeSent").findLast(({ request }) => request
 assert.deepEqual(JSON.parse(search.request.postData), { key: "bob", listed: [{ limit_name: "login", id: "0b" }], attributes: { tenant: "acme" } });
 for (const [key, complete_since_ms, missing, note] of [
   ["bob", 1, ["tenant"], /^The list is incomplete\. Limits that count by tenant/],
+  ["bob", 1, ["key"], /^The list is incomplete\. Only the rules of its rows[^.]*\.$/],
   ["bob", null, [], /^The list is incomplete\.$/],
-  ["bob", 1, [], /^The list is complete since [^.]*\.$/],
+  ["bob", 1, [], /^The list is complete\.$/],
   ["192.0.2.1", 1, [], /covers only the address/],
 ]) {
   await addToResponses({ ...added, complete_since_ms, missing, gaps: [] });

@@ -80,8 +80,8 @@ fn why_finds_a_forwarded_request_by_any_value_after_its_limits_are_gone() {
         ("--ip 192.0.2.1", "not searched: the limits that count by `session`"),
         ("--ip 192.0.2.1", "if the caller has an API key, give --key too"),
         ("--key other --attribute ip=192.0.2.1/32", "2 net limit n1 {ip}"),
-        ("--key other", "too apart from those, the list is complete since 2"),
-        ("/cart -b sid=t --ip 192.0.2.2", "none found the list is complete since 2"),
+        ("--key other", "too ** apart from those, the list is complete only since 2"),
+        ("/cart -b sid=t --ip 192.0.2.2", "none found ** the list is complete only since 2"),
     ] {
         let text = why(&node, words);
         assert!(text.contains(part), "{words}: {text}");
@@ -128,7 +128,7 @@ fn why_tells_the_denials_of_a_customer_from_those_of_crawlers() {
         ("--key 192.0.2.1 --attribute host=Example.com:443", "1 anonymous deny"),
         (
             "/ -A Firefox",
-            "none found the search had no address; give the caller's with --ip the list is complete",
+            "none found the search had no address; give the caller's with --ip ** the list is complete only since",
         ),
         ("/ -A Code/1.9", "`agent` matches the entry `Code`"),
         ("/ -A Code/1.9", "none of the caller's own all callers share these buckets"),

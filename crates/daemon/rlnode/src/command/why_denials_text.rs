@@ -41,7 +41,7 @@ pub(super) fn format_history(history: &DenialsJson, hints: &str) -> String {
     let _ = match history.complete_since_ms {
         None => writeln!(text, "** the list is incomplete:"),
         Some(_) if history.gaps.is_empty() => writeln!(text, "{list} is complete for that week"),
-        Some(ms) => writeln!(text, "{list} is complete since {} UTC:", display::utc(ms)),
+        Some(ms) => writeln!(text, "** {list} is complete only since {} UTC:", display::utc(ms)),
     };
     for gap in history.gaps.iter().take(GAPS_SHOWN) {
         let until = gap.until_ms.map(ago).unwrap_or_default();
@@ -91,11 +91,11 @@ fn format_gap(gap: &GapJson, until: &str) -> String {
             let limit = gap.limit.as_ref().filter(|it| !it.is_empty());
             let of = limit.map_or_else(|| "without a limit".into(), |it| format!("of `{it}`"));
             let span = span.unwrap_or_else(|| format!("up to {until}"));
-            format!("{node} has overwritten denials {of} {span}, for lack of room")
+            format!("{node} has overwritten denials {of} {span}, because its history was full")
         }
         // A node that has started since does not know when the member left, and names the present.
-        GapCause::Left => format!("{node} has left, with any denials up to {until}"),
-        GapCause::Cut => format!("{node} has too many rows, and left out those up to {until}"),
+        GapCause::Left => format!("{node} has left, so its denials up to {until} are missing"),
+        GapCause::Cut => format!("{node} has too many rows, and omits those up to {until}"),
         GapCause::Unreachable if node.is_empty() => "a member has never connected".into(),
         GapCause::Unreachable => format!("{node} does not answer"),
         GapCause::NoHistory => {

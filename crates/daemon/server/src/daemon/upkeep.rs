@@ -83,6 +83,7 @@ async fn log_ready(node: Arc<Node>, mut shutdown: Shutdown) {
             () = shutdown.reached(ShutdownPhase::Draining) => return,
         }
     }
+    node.note_ready();
     tracing::info!(target: LOG_TARGET, node = node.name(),
         limits = node.limiter().plan().rules().len(),
         version = env!("CARGO_PKG_VERSION"),

@@ -303,7 +303,7 @@ impl ClusterStatusJson {
 impl AbsentJson {
     /// A node that has started while a member was down knows its name from the peers, and its address
     /// from `peers`. If there is only one of each, it takes them for one host.
-    fn all(status: &member::Status) -> Vec<Self> {
+    pub(super) fn all(status: &member::Status) -> Vec<Self> {
         let mut all: Vec<_> = status.absent.iter().map(Self::new).collect();
         let missing = status.cluster.peers.iter().filter(|it| it.missing_ms.is_some());
         let mut gone: SortedSet<_> = missing.map(|it| it.name.as_ref()).collect();

@@ -13,6 +13,7 @@ use serving::node::forwarded::INVALID;
 
 use super::denial_search::{DenialSearch, SearchError};
 use super::query::{NoReport, Query, ask};
+use super::top::expected_hosts;
 
 /// How far back a search looks.
 const KEPT_MS: u64 = DENIALS_KEPT_NS / 1_000_000;
@@ -75,7 +76,7 @@ pub struct RunJson {
 /// A time of which one node's denials may be missing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GapJson {
-    /// It is empty for a member that has never connected.
+    /// A host that has never connected appears as its entry of `peers`, or else as an empty name.
     pub node: String,
     /// Why they may be missing.
     pub cause: GapCause,
@@ -113,19 +114,23 @@ impl DenialsJson {
         search: DenialSearch,
     ) -> Result<Self, SearchError> {
         let query = Query::Denials { search: Box::new(search.clone()) };
-        let mut unasked = other_members(node).await;
+        let mut unanswered = SortedMap::new();
+        if let Some(member) = node.member_report().await {
+            node.note_members(&member.status);
+            let hosts = expected_hosts(&member.status).into_iter();
+            unanswered.extend(hosts.map(|name| (name, GapCause::Unreachable)));
+        }
         let mut all = Self::of_node(node, search).await?;
         for (name, reply) in ask::<Self>(node, &query).await {
-            unasked.remove(&name);
             match reply {
                 Ok(reply) => all.add(reply),
-                Err(NoReport::Silent) => all.add_absent(name, GapCause::Unreachable),
-                Err(NoReport::Declined) => {
-                    all.add_absent(name, GapCause::NoHistory);
-                }
+                Err(NoReport::Silent) => _ = unanswered.insert(name, GapCause::Unreachable),
+                Err(NoReport::Declined) => _ = unanswered.insert(name, GapCause::NoHistory),
             }
         }
-        unasked.into_iter().for_each(|name| all.add_absent(name, GapCause::Unreachable));
+        unanswered.retain(|name, _| !all.nodes.contains(name));
+        let to_gap = |(name, cause)| GapJson::until(name, cause, None);
+        all.gaps.extend(unanswered.into_iter().map(to_gap));
         all.conclude();
         Ok(all)
     }
@@ -206,10 +211,6 @@ impl DenialsJson {
         self.left_out.extend(other.left_out);
     }
 
-    fn add_absent(&mut self, node: String, cause: GapCause) {
-        self.gaps.push(GapJson::until(node, cause, None));
-    }
-
     /// Names the members of the week that nobody has asked, and says how far the list is complete.
     fn conclude(&mut self) {
         let mut gone = std::mem::take(&mut self.members);
@@ -251,14 +252,6 @@ fn reason_of(kind: DenialKind) -> &'static str {
         DenialKind::Ambiguous(Objection::Enforced(_)) => INVALID,
         DenialKind::Ambiguous(Objection::Shadow(_)) => "shadow_invalid",
     }
-}
-
-/// The names of the peers and of the members that were forgotten lately.
-async fn other_members(node: &Node) -> SortedSet<String> {
-    let Some(member) = node.member_report().await else { return SortedSet::new() };
-    node.note_members(&member.status);
-    let peers = member.status.cluster.peers.iter().map(|it| it.name.clone().unwrap_or_default());
-    peers.chain(member.status.forgotten.iter().map(|it| it.name.clone())).collect()
 }
 
 #[cfg(test)]

@@ -49,8 +49,8 @@ mod undecided;
 mod waiting;
 
 use std::hash::{BuildHasher, RandomState};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use arc_swap::{ArcSwap, Guard};
 use config::LiveSettings;
@@ -75,7 +75,7 @@ pub use self::operation::OperateError;
 use self::operation::OperationCounters;
 use self::overload::OverloadLog;
 use self::queries::QueryRounds;
-pub use self::readiness::NodeReadiness;
+pub use self::readiness::{NodeReadiness, Startup};
 use self::reloads::Reloads;
 use self::reservation::SettlementCounters;
 use self::restarts::Restarts;
@@ -102,6 +102,7 @@ pub struct Node {
     counters: ListenerCounters,
     waiting: BucketWaiters,
     started_ns: u64,
+    ready_ns: OnceLock<u64>,
     readiness: AtomicU8,
     settings: ArcSwap<LiveSettings>,
     audit: Option<AuditHandle>,
@@ -139,6 +140,7 @@ impl Node {
             addresses,
             engine,
             started_ns,
+            ready_ns: OnceLock::new(),
             clock,
             counters: ListenerCounters::new(),
             waiting: BucketWaiters::default(),

@@ -20,11 +20,6 @@ impl Node {
         seen.map(|(name, seen_ns)| (name, now_ns.saturating_sub(seen_ns) / 1_000_000)).collect()
     }
 
-    /// Whether the storage knows of an earlier process of this node.
-    pub fn has_restarted(&self) -> bool {
-        self.limiter().denial_stops().first().is_none_or(|it| it.until_ns < self.started_ns)
-    }
-
     /// Notes the members in `status`, which lists those that are gone only for an hour.
     pub fn note_members(&self, status: &member::Status) {
         let now_ns = self.clock().now_ns();

@@ -28,7 +28,7 @@ use self::skips::LimitSkips;
 use super::cluster_status::{AbsentJson, ClusterStatusJson, LeftJson};
 use super::exact::ExactJson;
 use super::query::{NoReport, Query, RankedBy, ask};
-use super::top::{Coverage, TopJson, label_modes};
+use super::top::{Coverage, TopJson, hosts_seen_ago_ms, label_modes};
 
 /// The fleet as one node sees it. Fields may be added.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -132,7 +132,7 @@ impl MemberReply {
         Self {
             health,
             recent: TopJson {
-                has_restarted: node.has_restarted(),
+                startup: Some(node.startup()),
                 ..TopJson::from_top(&recent, RankedBy::Checks)
             },
             traffic: node.traffic(),
@@ -168,8 +168,7 @@ impl FleetJson {
         let parts: Vec<_> = named().map(|(name, it)| (name, &it.recent)).collect();
         let Coverage { lacking, partial } =
             Coverage::of(node, member.as_ref(), &parts, TOP_MINUTES_MAX);
-        let seen =
-            member.as_ref().map(|it| node.members_seen_ago_ms(&it.status)).unwrap_or_default();
+        let seen = hosts_seen_ago_ms(node, member.as_ref());
         let steps = named().map(|(name, it)| (name, &it.traffic[..]));
         let traffic = node.fleet_traffic().add_up(steps, &seen, at_ms / 1_000);
         let own_findings = reports().flat_map(|it| it.problems.iter().chain(&it.notices));

@@ -11,10 +11,10 @@ use compact::{CompactSort, SortedMap};
 use limiter::internals::{KeyCount, KeyRanking, LimitTop, TOP_MINUTES_MAX, Top};
 use limiter::{Plan, Reason};
 use serde::{Deserialize, Serialize};
-use serving::node::Node;
+use serving::node::{Node, Startup};
 use wire::peer::QUERY_BODY_BYTES_MAX;
 
-pub(super) use self::coverage::Coverage;
+pub(super) use self::coverage::{Coverage, expected_hosts, hosts_seen_ago_ms};
 use super::query::{Query, RankedBy, TopOptions, ask, to_body};
 
 /// The most keys per ranking that a client can ask for.
@@ -30,13 +30,14 @@ pub struct TopJson {
     pub window_ms: u64,
     /// The nodes whose counts are included.
     pub nodes: Vec<String>,
-    /// The members whose counts are lacking.
+    /// The hosts whose counts are lacking. One that never had a link appears as its entry of `peers`.
     pub lacking: Vec<String>,
-    /// The nodes that began within `window_ms`, each with the milliseconds that its counts cover.
+    /// The nodes that started while another was serving, within `window_ms`. Each comes with the
+    /// milliseconds that its counts cover.
     pub partial: SortedMap<String, u64>,
-    /// Only in a reply to a peer: whether an earlier process of the node is known.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub has_restarted: bool,
+    /// Only in a reply to a peer: when the node started.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub startup: Option<Startup>,
     /// Checks that count nowhere, because too many other limits had checks in their minute.
     pub untracked_checks: u64,
     /// The same for denials.
@@ -109,7 +110,7 @@ impl TopJson {
         let sum = tokio::task::spawn_blocking(move || {
             let mut top = own_top(&node, &options);
             let window_ms = top.window_ns / 1_000_000;
-            let own = Self { window_ms, has_restarted: node.has_restarted(), ..Self::default() };
+            let own = Self { window_ms, startup: Some(node.startup()), ..Self::default() };
             let mut parts = vec![(node.name(), &own)];
             for (name, reply) in &replies {
                 if let Ok(reply) = reply {
@@ -130,7 +131,7 @@ impl TopJson {
 
     /// This node's reply to a peer, with as many keys as fit in it.
     pub(super) fn reply(node: &Node, options: &TopOptions) -> Vec<u8> {
-        fitted(own_top(node, options), options.by, node.has_restarted())
+        fitted(own_top(node, options), options.by, Some(node.startup()))
     }
 
     pub(super) fn from_top(top: &Top, by: RankedBy) -> Self {
@@ -232,10 +233,10 @@ pub(super) fn label_modes(top: &mut Top, plan: &Plan) {
 }
 
 /// Encodes `top`, and halves its rankings until it fits in a reply. That widens their bounds.
-fn fitted(mut top: Top, by: RankedBy, has_restarted: bool) -> Vec<u8> {
+fn fitted(mut top: Top, by: RankedBy, startup: Option<Startup>) -> Vec<u8> {
     let mut keys = CONTRIBUTED_KEYS;
     loop {
-        let body = to_body(&TopJson { has_restarted, ..TopJson::from_top(&top, by) });
+        let body = to_body(&TopJson { startup, ..TopJson::from_top(&top, by) });
         if body.len() <= QUERY_BODY_BYTES_MAX || keys == 0 {
             return body;
         }
@@ -273,7 +274,7 @@ mod tests {
     #[test]
     fn a_reply_keeps_keys_that_are_not_text() {
         let top = top_of(2, |count| (count * 3).to_le_bytes().to_vec());
-        assert_eq!(read(&fitted(top.clone(), RankedBy::Units, false)), top);
+        assert_eq!(read(&fitted(top.clone(), RankedBy::Units, None)), top);
     }
 
     #[test]
@@ -281,7 +282,7 @@ mod tests {
         let body = fitted(
             top_of(100, |count| format!("{count:0256}").into_bytes()),
             RankedBy::Checks,
-            false,
+            None,
         );
         assert!(body.len() <= QUERY_BODY_BYTES_MAX);
         let checks = &read(&body).limits["99"].checks;

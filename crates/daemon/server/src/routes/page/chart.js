@@ -103,16 +103,14 @@ class Chart {
       const rate = chosen[series] / this.#stepS;
       this.#add("path", { class: series, d: `M${points.join("L")}` });
       this.#add("circle", { class: series, cx: cursorX, cy: y(rate), r: 3.5 });
-      const value = document.createElement("strong");
-      value.className = series;
-      value.textContent = `${series === "denied" ? "╌╌" : "──"} ${rate.toLocaleString("en")} ${series}`;
-      this.#reading.append(" \u2003", value);
+      const value = `${series === "denied" ? "╌╌" : "──"} ${grouped(rate)} ${series}`;
+      this.#reading.append(" \u2003", element("strong", series, value));
     }
-    if (chosen.lacking) {
-      const members = chosen.lacking === 1 ? "1 member" : `${chosen.lacking} members`;
-      this.#reading.append(" \u2003", element("span", "warning", `shaded: without the checks of ${members}`));
-    } else if (this.#svg.querySelector("rect"))
-      this.#reading.append(" \u2003shaded: without the checks of some members");
+    if (this.#svg.querySelector("rect")) {
+      const hosts = chosen.lacking === 1 ? "1 host" : `${chosen.lacking || "some"} hosts`;
+      const note = element("span", chosen.lacking ? "warning" : "", `shaded: without the checks of ${hosts}`);
+      this.#reading.append(" \u2003", note);
+    }
     this.#svg.ariaValueMax = String(this.#steps.length - 1);
     this.#svg.ariaValueNow = String(this.#cursor());
     this.#svg.ariaValueText = this.#reading.textContent;
@@ -177,5 +175,5 @@ function roundUp(value) {
 
 /** @param {number} unixS */
 function clockTime(unixS) {
-  return new Date(unixS * 1000).toLocaleTimeString("en-GB");
+  return dayAndTime(unixS * 1000).replace(/^\S+ /, "");
 }

@@ -10,18 +10,20 @@
 
 /** @type {Record<string, string | undefined>} */
 const GAP_CAUSES = {
-  started: "the node has no record from before a start",
-  overwritten: "a flood has overwritten denials",
-  cut: "older denials did not fit in the answer",
+  started: "it started then, and has no record of that time",
+  overwritten: "newer denials have overwritten older ones",
+  cut: "older denials did not fit in the response",
   unreachable: "no answer",
-  left: "the node has left, and its denials with it",
-  no_history: "an embedded member keeps no history",
+  left: "it has left the cluster, and its denials with it",
+  no_history: "an embedded node keeps no history",
 };
 
 const SHARED_NOTE = "All callers share the following buckets, so these denials may be those of others.";
 
 /** The most rows that the node takes in one search. */
 const LISTED_MAX = 64;
+/** After a rolling restart, every node has a gap. The latest ones matter most. */
+const GAPS_SHOWN = 5;
 
 /** Roughly an address or a network. It only decides about a hint. */
 const ADDRESS = /^(\d+(\.\d+){3}|([\da-f]*:){2}[\da-f:.]*)(\/\d+)?$/i;
@@ -56,21 +58,23 @@ async function searchDenials() {
  * @param {string | undefined} typed
  */
 function callerOf(typed) {
-  const ranking = field("ranking").value === "denials" ? "denials" : "checks";
-  const all = state.keys?.limits.flatMap((it) => it[ranking].keys) ?? [];
-  const rows = all.filter((it) => keyText(it).trim() === typed);
-  const listed = rows.filter((it) => it.id).map(({ limit_name, id }) => ({ limit_name, id }));
+  // A key has a row for each override, and a row may be in only one of the rankings.
+  const all = state.keys?.limits.flatMap((it) => [...it.denials.keys, ...it.checks.keys]) ?? [];
+  const rows = all.filter((it) => keyText(it) === typed);
+  const byRule = new Map(rows.filter((it) => it.id).map(({ limit_name, id }) => [limit_name + id, { limit_name, id }]));
   const [first] = rows;
-  return first ? { key: first.key, key_b64: first.key_b64, listed: listed.slice(0, LISTED_MAX) } : { key: typed };
+  if (!first) return { key: typed };
+  return { key: first.key, key_b64: first.key_b64, listed: [...byRule.values()].slice(0, LISTED_MAX) };
 }
 
-/** @param {string} text a key as the page lists it */
-function searchButton(text) {
-  const button = element("button", "", text);
+/** @param {KeyCount} row */
+function searchButton(row) {
+  const button = element("button", "", keyText(row));
   button.title = "Search for its denials";
+  button.dataset.row = `${row.limit_name} ${keyText(row)}`;
   button.addEventListener("click", async () => {
     forgetSearch();
-    field("search-key").value = text;
+    field("search-key").value = keyText(row);
     byId("search-key").focus();
     await searchDenials();
   });
@@ -87,27 +91,30 @@ function forgetSearch() {
  * @param {Denials} found
  * @param {boolean} isByAddress whether an address has stood for the key
  */
-function showDenials(
-  { denials, ambiguous, complete_since_ms: sinceMs, gaps, missing, left_out: leftOut },
-  isByAddress,
-) {
+function showDenials({ denials, ambiguous, complete_since_ms: sinceMs, gaps, missing, left_out }, isByAddress) {
   const runs = [...denials, ...ambiguous].sort((a, b) => b.last_ms - a.last_ms);
   const own = runs.filter((it) => !it.shared);
   const shared = runs.filter((it) => it.shared);
   const parts = own.length ? [denialTable(own)] : [];
   if (shared.length) parts.push(element("p", "quiet", SHARED_NOTE), denialTable(shared));
   fill("denials", ...parts);
+  // The node finds a masked or shortened key only by the ids of its rows, and still misses the key itself.
+  const isByRows = missing.includes("key") && field("search-key").value !== "";
+  const wanted = missing.filter((it) => !isByRows || it !== "key");
   const isComplete = sinceMs !== null && !missing.length;
+  const since = isComplete && gaps.length ? ` only since ${dayAndTime(sinceMs)}` : "";
   const sentences = [
     own.length ? "" : `No denials ${shared.length ? "of this caller's own " : ""}were found.`,
-    isComplete ? `The list is complete since ${dayAndTime(sinceMs)}.` : "The list is incomplete.",
-    ...describeGaps(gaps),
-    missing.length ? `Limits that count by ${listed(missing)} were not searched; fill in those values too.` : "",
-    leftOut.length ? `Other requests of this caller were denied by ${listed(leftOut)}; fill in fewer values.` : "",
+    isComplete ? `The list is complete${since}.` : "The list is incomplete.",
+    isByRows ? "Only the rules of its rows above were searched; enter the original key to search all." : "",
+    wanted.length ? `Limits that count by ${listed(wanted)} were not searched; fill in those values too.` : "",
+    left_out.length ? `Other requests of this caller were denied by ${listed(left_out)}; fill in fewer values.` : "",
     isByAddress ? "This covers only the address; if the caller has a key, search for that too." : "",
   ];
-  answer("search-note", isComplete ? "quiet" : "warning", sentences.filter(Boolean).join(" "));
-  missing.forEach(offerField);
+  const lines = [sentences.filter(Boolean).join(" "), ...gaps.slice(0, GAPS_SHOWN).map(describeGap)];
+  if (gaps.length > GAPS_SHOWN) lines.push(`More gaps on ${listed(gaps.slice(GAPS_SHOWN).map(hostOf))}.`);
+  answer("search-note", isComplete && !gaps.length ? "quiet" : "warning", lines.join("\n"));
+  wanted.forEach(offerField);
 }
 
 /** @param {DenialRun[]} runs */
@@ -124,21 +131,16 @@ function denialTable(runs) {
   return table(["Limit", "#Denied", "Why", "Host", "First", "Last", "Counted by"], rows);
 }
 
-/**
- * Returns one sentence for each cause.
- * @param {HistoryGap[]} gaps
- */
-function describeGaps(gaps) {
-  const place = (/** @type {HistoryGap} */ it) =>
-    (it.node || "an expected member") + (it.limit ? ` (${it.limit})` : "");
-  return [...new Set(gaps.map((it) => it.cause))].map((cause) => {
-    const ofCause = gaps.filter((it) => it.cause === cause);
-    const spans = ofCause.flatMap(({ since_ms, until_ms }) =>
-      since_ms && until_ms ? [`${dayAndTime(since_ms)} to ${dayAndTime(until_ms)}`] : [],
-    );
-    const when = spans.length ? ` (${spans.length < ofCause.length ? "also " : ""}${listed(spans)})` : "";
-    return `Gap on ${listed(ofCause.map(place))}: ${GAP_CAUSES[cause] ?? cause}${when}.`;
-  });
+/** @param {HistoryGap} gap */
+function hostOf({ node, limit }) {
+  return (node || "an expected member") + (limit ? ` (${limit})` : "");
+}
+
+/** @param {HistoryGap} gap */
+function describeGap(gap) {
+  const since = gap.since_ms ? ` from ${dayAndTime(gap.since_ms)}` : "";
+  const until = gap.until_ms ? ` until ${dayAndTime(gap.until_ms)}` : "";
+  return `Gap on ${hostOf(gap)}${since}${until}: ${GAP_CAUSES[gap.cause] ?? gap.cause}.`;
 }
 
 /** @param {string} name an attribute, `key` or `endpoint` */
@@ -150,8 +152,10 @@ function offerField(name) {
   byId("search-more").append(element("label", "", `${visible(name)} `, input));
 }
 
-/** @param {number} unixMs */
+/**
+ * Formats a time as `rlnode why` does.
+ * @param {number} unixMs
+ */
 function dayAndTime(unixMs) {
-  const day = new Date(unixMs).toLocaleDateString("en-GB", { day: "numeric", month: "short" });
-  return `${day} ${clockTime(unixMs / 1000)}`;
+  return new Date(unixMs).toISOString().replace(/T(.{8}).*/, " $1 UTC");
 }

@@ -18,11 +18,11 @@
  * @typedef {{ name: string, state: string, fault: string | null }} Voter
  * @typedef {{ leader: string | null, group_started_ms: number | null, rows: number, voters: Voter[] }} Exact
  * @typedef {{ name: string, ago_ms: number | null, listed: boolean }} Left
- * @typedef {{ lacking: string[], partial: Record<string, number> }} Coverage
+ * @typedef {{ window_ms: number, lacking: string[], partial: Record<string, number> }} Coverage
  * @typedef {{ node: string, cluster: string | null, at_ms: number, has_admin_token: boolean,
  *   attention: Attention[], notices: { kind?: string, subjects: string[], text: string }[],
  *   members: Member[], absent: { entry: string, nodes: string[] }[], left: Left[],
- *   window_ms: number, limits: LimitTotals[], idle_limits: LimitTotals[], untracked_checks: number,
+ *   limits: LimitTotals[], idle_limits: LimitTotals[], untracked_checks: number,
  *   step_s: number, traffic: Step[], exact?: Exact } & Coverage} Fleet
  * @typedef {{ key?: string, key_b64?: string, id?: string, limit_name: string, reason: string, count: number,
  *   missed_max: number, sampling_error: number }} KeyCount
@@ -49,7 +49,7 @@ const ALL_LIMITS = "/";
 /** @type {Record<string, string | undefined>} */
 const REASONS = {
   limit: "over the limit",
-  share: "the node's share was spent",
+  share: "the node had used up its share",
   isolated: "the node was isolated",
   deny: "the rule denies it",
   banned: "banned",
@@ -119,10 +119,11 @@ function cell(text, className = "") {
 
 /**
  * @param {string[]} titles one that starts with `#` heads a column of numbers
- * @param {HTMLElement[][]} rows
+ * @param {HTMLElement[][]} rows the last cell of a short row spans the remaining columns
  */
 function table(titles, rows) {
   const heads = titles.map((title) => element("th", title.startsWith("#") ? "number" : "", title.replace("#", "")));
+  for (const cells of rows) cells.at(-1)?.setAttribute("colspan", String(titles.length - cells.length + 1));
   const body = rows.map((cells) => element("tr", "", ...cells));
   return element("table", "", element("thead", "", element("tr", "", ...heads)), element("tbody", "", ...body));
 }
@@ -140,11 +141,13 @@ function fill(id, ...children) {
   // A button that stays keeps the focus.
   if (next.innerHTML === part.innerHTML) return;
   if (selection && !selection.isCollapsed && part.contains(selection.anchorNode)) {
-    return part.prepend(element("span", "held", "This part has changed, and is held while you select text in it."));
+    return part.prepend(
+      element("span", "held warning", "This part has changed, and is held while you select text in it."),
+    );
   }
-  const focused = part.contains(document.activeElement) ? document.activeElement?.textContent : undefined;
+  const focused = document.activeElement?.getAttribute("data-row");
   part.replaceChildren(...next.childNodes);
-  [...part.querySelectorAll("button")].find((it) => it.textContent === focused)?.focus();
+  [...part.querySelectorAll("button")].find((it) => it.dataset.row === focused)?.focus();
 }
 
 /**
@@ -160,11 +163,11 @@ function answer(id, className, text) {
 // Formatting
 
 /**
- * Shows control characters and marks of the writing direction as escapes.
+ * Shows control characters, marks of the writing direction and a space at either end as escapes.
  * @param {string} text
  */
 function visible(text) {
-  return text.replace(/[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu, (it) => `\\u{${it.codePointAt(0)?.toString(16)}}`);
+  return text.replace(/[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]|^\s|\s$/gu, (it) => `\\u{${it.codePointAt(0)?.toString(16)}}`);
 }
 
 /**
@@ -174,15 +177,6 @@ function visible(text) {
 function withCode(message) {
   const parts = visible(message).split("`");
   return parts.map((part, at) => (at % 2 ? element("code", "", part) : part));
-}
-
-/**
- * @param {number} part
- * @param {number} whole
- */
-function percent(part, whole) {
-  const rounded = Math.floor((100 * part) / whole);
-  return `${part > 0 && rounded === 0 ? "under 1" : rounded}\u00a0%`;
 }
 
 /** @param {number} count */
@@ -219,7 +213,7 @@ function limitName(name, isShadow) {
 
 /** @param {KeyCount} row */
 function keyText(row) {
-  return row.key === undefined ? `base64: ${row.key_b64}` : visible(row.key);
+  return row.key === undefined ? `base64: ${row.key_b64}` : visible(row.key) || "(empty)";
 }
 
 /**
@@ -231,10 +225,11 @@ function uncovered({ lacking, partial }) {
 }
 
 /** @param {Coverage} sum */
-function describeCoverage({ lacking, partial }) {
+function describeCoverage({ window_ms, lacking, partial }) {
   const starts = Object.entries(partial).map(([name, ms]) => `${name} ${duration(ms)} ago`);
   const earlier = starts.length ? `Without the counts from before these starts: ${listed(starts)}. ` : "";
-  return element("span", "warning", lacking.length ? `Without the counts of ${listed(lacking)}. ` : "", earlier);
+  const hosts = lacking.length ? `Without the counts of ${listed(lacking)}. ` : "";
+  return element("span", "", `The last ${duration(window_ms)}. `, element("span", "warning", hosts, earlier));
 }
 
 /**
@@ -245,7 +240,8 @@ function describeCoverage({ lacking, partial }) {
  */
 function answerNone(id, text, sum) {
   const names = uncovered(sum);
-  answer(id, names.length ? "warning" : "good", names.length ? `${text}, but unknown for ${listed(names)}` : text);
+  if (names.length) answer(id, "warning", `${text}, but unknown for ${listed(names)}`);
+  else answer(id, "good", `${text} in the last ${duration(sum.window_ms)}`);
 }
 
 /** @param {Left} member */
@@ -322,14 +318,8 @@ function showAnswers(fleet) {
 function showAttention(fleet) {
   const items = fleet.attention.map((it) => {
     const severity = element("span", `severity ${it.severity}`, it.severity);
-    const problem = element(
-      "p",
-      "",
-      severity,
-      element("strong", "", it.subjects.join(", ")),
-      ": ",
-      ...withCode(it.problem),
-    );
+    const subjects = element("strong", "", it.subjects.join(", "));
+    const problem = element("p", "", severity, subjects, ": ", ...withCode(it.problem));
     return element("li", "", problem, element("p", "quiet", "→ ", ...withCode(it.remedy)));
   });
   // A notice has a kind if a limit cannot work.
@@ -347,7 +337,8 @@ function showLimits(fleet) {
   const rows = limits.slice(0, LIMITS_MAX).map((it) => {
     // The two totals are samples, so the checks may lag behind the denials.
     const checks = Math.max(it.checks, it.denied);
-    const denied = it.denied ? `${grouped(it.denied)} (${percent(it.denied, checks)})` : "0";
+    const percent = Math.floor((100 * it.denied) / checks) || "under 1";
+    const denied = it.denied ? `${grouped(it.denied)} (${percent}\u00a0%)` : "0";
     const numbers = [grouped(checks), denied, grouped(it.skipped)].map((text) => cell(text, "number"));
     return [cell(limitName(it.name, it.shadow), "text"), cell(it.rate ?? "–"), ...numbers];
   });
@@ -355,8 +346,8 @@ function showLimits(fleet) {
   const untracked = fleet.untracked_checks;
   fill(
     "window",
-    `The last ${duration(fleet.window_ms)}${more ? `, without ${grouped(more)} quieter limits` : ""}. `,
     describeCoverage(fleet),
+    more ? `The table omits ${grouped(more)} quieter limits. ` : "",
     "A limit skips a check that lacks a value of its key. ",
     untracked ? `Too many limits were in use, so the table lacks ${grouped(untracked)} checks.` : "",
   );
@@ -375,11 +366,7 @@ function memberCells(fleet, { name, state, since_ms, health, no_report, last_min
   };
   const since = since_ms === null ? "" : ` for ${duration(since_ms)}`;
   const cells = [cell(name), cell(state + since, state === "reachable" ? "good" : "critical")];
-  if (!health || !last_minute) {
-    const rest = cell(NO_REPORTS[no_report ?? ""] ?? "", "quiet");
-    rest.setAttribute("colspan", "11");
-    return [...cells, rest];
-  }
+  if (!health || !last_minute) return [...cells, cell(NO_REPORTS[no_report ?? ""] ?? "", "quiet")];
   const { storage, certificate_ends_s: endsS } = health;
   const rows = health.customers.reduce((sum, it) => sum + it.rows, 0);
   const isOverloaded = concerned(fleet, "overloaded").includes(name);
@@ -402,36 +389,19 @@ function memberCells(fleet, { name, state, since_ms, health, no_report, last_min
 
 /** @param {Fleet} fleet */
 function showMembers(fleet) {
-  const absent = fleet.absent.filter((it) => !it.nodes.length);
-  const hosts = absent.map((it) => ({
-    name: it.entry,
-    state: "absent",
-    since_ms: null,
-    health: null,
-    no_report: null,
-  }));
-  const left = fleet.left.map((it) => {
-    const rest = cell(it.listed ? "still in peers" : "", "quiet");
-    rest.setAttribute("colspan", "11");
-    return [cell(it.name), cell(leftText(it), it.listed ? "warning" : "quiet"), rest];
-  });
-  const titles = [
-    "Member",
-    "State",
-    "#Checks/min",
-    "#Denied",
-    "Version",
-    "Limits hash",
-    "Allow/ban hash",
-    "#Customers",
-    "Reload",
-    "#Lag",
-    "Storage",
-    "#Certificate",
-    "#Up",
-  ];
-  const rows = [...fleet.members, ...hosts].map((member) => memberCells(fleet, member));
-  fill("members", table(titles, [...rows, ...left]));
+  const absent = fleet.absent
+    .filter((it) => !it.nodes.length)
+    .map((it) => [cell(it.entry), cell("absent", "critical")]);
+  const left = fleet.left.map((it) => [
+    cell(it.name),
+    cell(leftText(it), it.listed ? "warning" : "quiet"),
+    cell(it.listed ? "still in peers" : "", "quiet"),
+  ]);
+  const checks = ["Member", "State", "#Checks/min", "#Denied"];
+  const file = ["Version", "Limits hash", "Allow/ban hash", "#Customers", "Reload"];
+  const titles = [...checks, ...file, "#Lag", "Storage", "#Certificate", "#Up"];
+  const rows = fleet.members.map((member) => memberCells(fleet, member));
+  fill("members", table(titles, [...rows, ...absent, ...left]));
 }
 
 /** @param {Fleet} fleet */
@@ -450,15 +420,14 @@ function showVoters({ exact, at_ms }) {
 }
 
 /**
- * Keeps the fuller of two reports of a step.
+ * Keeps the report of a step that has more checks, or else the newer one.
  * @param {Fleet} fleet
  */
 function rememberTraffic(fleet) {
   const checks = (/** @type {Step} */ it) => it.admitted + it.denied;
   for (const step of fleet.traffic) {
     const known = traffic.get(step.at_s);
-    const gain = known ? checks(step) - checks(known) || (known.lacking ?? 0) - (step.lacking ?? 0) : 1;
-    if (gain > 0) traffic.set(step.at_s, step);
+    if (!known || checks(step) >= checks(known)) traffic.set(step.at_s, step);
   }
   const lastS = fleet.traffic.at(-1)?.at_s ?? fleet.at_ms / 1000;
   // A clock that was ahead leaves steps in the future.
@@ -523,18 +492,11 @@ function showKeys() {
   if (!keys) {
     byId("keys").replaceChildren();
     answer("who", "quiet", hasToken ? "Needs the token" : "Needs rlnode top");
-    if (!hasToken) {
-      fill(
-        "keys-note",
-        ...withCode("Keys can be secrets, and this node has no `[admin]` token. Run `rlnode top` on its host."),
-      );
-    }
+    const advice = "Keys can be secrets, and this node has no `[admin]` token. Run `rlnode top` on its host.";
+    if (!hasToken) fill("keys-note", ...withCode(advice));
     return;
   }
-  const [first] = ranked(
-    keys.limits.filter((it) => !it.shadow),
-    "denials",
-  );
+  const first = ranked(keys.limits, "denials").find((it) => !it.shadow);
   if (first) answer("who", "", keyText(first));
   else answerNone("who", "Nobody", keys);
 
@@ -546,7 +508,7 @@ function showKeys() {
   const rows = all
     .slice(0, ROWS_MAX)
     .map((row) => [
-      element("td", "key", row.id && !row.shadow ? searchButton(keyText(row)) : keyText(row)),
+      element("td", "key", row.id && !row.shadow ? searchButton(row) : keyText(row)),
       cell(grouped(row.count), "number"),
       ...(isDenials ? [cell(reasonText(row.name, row.reason), "text")] : []),
       cell(limitName(row.limit_name, row.shadow), "text"),
@@ -556,11 +518,8 @@ function showKeys() {
   fill("keys", rows.length ? table(titles, rows) : "No keys.");
   const dropped = all.slice(ROWS_MAX).map((it) => it.count + it.missed_max);
   const unlisted = Math.max(0, ...dropped, ...chosen.map((it) => it[ranking].unlisted_max));
-  fill(
-    "keys-note",
-    describeCoverage(keys),
-    unlisted ? `The list may lack keys with up to ${grouped(unlisted)} ${ranking}.` : "",
-  );
+  const note = unlisted ? `The list may lack keys with up to ${grouped(unlisted)} ${ranking}.` : "";
+  fill("keys-note", describeCoverage(keys), note);
 }
 
 // Polling
@@ -637,17 +596,24 @@ function lock(note) {
 }
 
 async function refresh() {
-  let failure = "";
   try {
     await Promise.all([loadFleet(), loadKeys()]);
+    showBanner("");
   } catch (error) {
-    failure = `The node does not answer (${messageOf(error)}). What you see is out of date; try another node.`;
+    const others = state.fleet?.members.filter((it) => it.state === "reachable" && it.name !== state.fleet?.node) ?? [];
+    const advice = others.length ? ` Open the page of another node: ${listed(others.map((it) => it.name))}.` : "";
+    showBanner(`The node does not answer (${messageOf(error)}). What you see is out of date.${advice}`);
   }
+}
+
+/** @param {string} failure is empty if the node has answered */
+function showBanner(failure) {
+  const text = failure || (state.isPaused ? "Paused. What you see may be out of date." : "");
   // A screen reader announces each change.
-  if (byId("stale").textContent !== failure) byId("stale").textContent = failure;
-  byId("stale").hidden = !failure;
-  document.body.classList.toggle("is-stale", Boolean(failure));
-  const mark = failure ? "no answer" : byId("fleet").hidden ? "sign in" : state.fleet?.attention.length;
+  if (byId("stale").textContent !== text) answer("stale", failure ? "alarm critical" : "alarm warning", text);
+  byId("stale").hidden = !text;
+  let mark = byId("fleet").hidden ? "sign in" : state.fleet?.attention.length;
+  if (text) mark = failure ? "no answer" : "paused";
   document.title = mark ? `(${mark}) ${fleetTitle()}` : fleetTitle();
 }
 
@@ -677,9 +643,11 @@ byId("sign-in").addEventListener("submit", async (event) => {
   if (state.readToken) await refresh();
 });
 byId("span").addEventListener("change", showTraffic);
-byId("pause").addEventListener("click", () => {
+byId("pause").addEventListener("click", async () => {
   state.isPaused = !state.isPaused;
   byId("pause").textContent = state.isPaused ? "Resume" : "Pause";
+  if (state.isPaused) showBanner("");
+  else await refresh();
 });
 byId("unlock").addEventListener("submit", async (event) => {
   event.preventDefault();
