@@ -46,6 +46,7 @@ pub use crate::model::{
     Ambiguity, CountedEvent, Field, KEY_FIELD, Objection, Paid, READINGS_MAX, Readings, Relay,
     ResponsePart,
 };
+pub use crate::plan::{DigestKey, MASK_BYTES, MASK_PREFIX, has_mask, is_mask, may_be_secret};
 pub use crate::plan::{PATH_IGNORES, ROUTE_FIELD, endpoint_fills, most_lenient, shared_spelling};
 
 // The keys that the node and the middleware must agree on.

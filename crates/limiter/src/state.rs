@@ -252,10 +252,6 @@ impl LimiterState {
         plan.lists.is_some() || self.has_bans.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn has_masked_bans(&self) -> bool {
-        self.bans.load().has_masks()
-    }
-
     /// See [`Listing::find`].
     pub(crate) fn listing(
         &self,

@@ -170,7 +170,7 @@ fn a_click_finds_any_listed_key_and_a_held_part_says_so() {
     for (count, (endpoint, key)) in (1..5).rev().zip(callers) {
         deny(&nodes[1], endpoint, key, count);
     }
-    browser.shows("#keys", r"tab\\u\{9\}bed.*k\.\.\..*acme:\/routes.*masked-");
+    browser.shows("#keys", r"tab\\u\{9\}bed.*masked-.*acme:\/routes.*masked-");
     for (row, found) in [r"plain\s+4", r"plain\s+3", r"routes\s+2", r"cart\s+1"].iter().enumerate()
     {
         browser.run(&format!(

@@ -18,8 +18,8 @@ use testkit::{
 use crate::commands::operations::TOKEN;
 use crate::recommended;
 
-/// The most denied key of a [`TroubledFleet`].
-pub(crate) const ABUSER: &str = "<img src=x onerror=\"document.title='run'\">\x1b[2J";
+/// The most denied key of a [`TroubledFleet`]. A longer one would show as a mask.
+pub(crate) const ABUSER: &str = "<img src=x>\x1b[2J";
 
 const LIMITS: &str = r#"
 [admin]
@@ -202,7 +202,7 @@ fn every_node_names_the_planted_problems_and_who_is_denied() {
         let public =
             ["/v1/fleet", "/v1/status", "/metrics", "/"].map(|it| over_tcp(node, it).text());
         for text in public.iter().chain([&node.log().text()]) {
-            assert!(!["secret-", "onerror"].iter().any(|key| text.contains(key)), "{text}");
+            assert!(!["secret-", "<img src"].iter().any(|key| text.contains(key)), "{text}");
         }
         // The log suggests a first check for `alice`, so only the routes must lack her.
         assert!(!public.concat().contains("alice"), "{public:?}");

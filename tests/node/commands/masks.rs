@@ -176,3 +176,93 @@ fn usage_masks_each_page_of_a_table() {
     assert_eq!(masks_in(&page(&moved).text()).len(), 1);
     assert_eq!(page("7:masked-0000000000000000").status, 400);
 }
+
+const LONG_KEY: &str = "PLANTED-0123456789";
+const PER_KEY: &str = r#"
+[storage]
+dir = "kept/{node}"
+[request]
+key = "header:X-Api-Key"
+[[limit]]
+name = "per-key"
+present = "key"
+rate = "2/30d"
+  [[limit.override]]
+  name = "closed"
+  endpoint = "/closed"
+  deny = true
+"#;
+
+fn send(node: &Node, target: &str) -> u16 {
+    forward(node, target, &[("X-Api-Key", LONG_KEY)])
+}
+
+/// `top`, `key bans` and the storage once had whole API keys.
+#[test]
+fn a_long_key_shows_as_a_mask_that_why_and_ban_accept_on_any_member() {
+    let fleet = Fleet::new(&["a", "b"], PER_KEY);
+    let nodes = ["a", "b"].map(|name| fleet.spawn(name)).map(Node::await_ready);
+    await_connected(&nodes);
+    let [a, b] = &nodes;
+    assert_eq!(["/", "/", "/", "/closed"].map(|it| send(b, it)), [200, 200, 429, 429]);
+
+    let top = output(a, "top");
+    let [mask] = Vec::from_iter(masks_in(&top))[..] else { panic!("{top}") };
+    assert_eq!(masks_in(&output(a, "top --json")), [mask].into());
+    let whole = command(a, "top --show-keys", 0).stdout;
+    assert!(whole.contains(LONG_KEY) && masks_in(&whole).is_empty(), "{whole}");
+    for key in [LONG_KEY, mask] {
+        let rows = output(a, &format!("top --key {key}"));
+        assert_eq!(rows.matches(mask).count(), 4, "{rows}");
+    }
+    let mut stranger = HttpConnection::tcp(a.http()).expect("a port");
+    assert_eq!(stranger.get("/v1/top?show_keys=true").status, 403);
+
+    let json = |words: String| {
+        serde_json::from_str::<Value>(&output(a, &format!("{words} --json"))).expect("JSON")
+    };
+    let denials = json(format!("why --key {mask}"));
+    assert_eq!(denials["denials"].as_array().map(Vec::len), Some(2), "{denials}");
+    for words in [format!("why / {mask}"), format!("why / -H X-Api-Key:{mask}")] {
+        wait_until(&words, PATIENCE, || json(words.clone())["next"]["allowed"] == false);
+    }
+    assert!(output(a, "why / masked-0000000000000000").contains("give the key itself"));
+    assert!(command(a, &format!("key reset {mask}"), 1).stderr.contains("give the real value"));
+
+    output(a, &format!("key reset {LONG_KEY}"));
+    for [ban, unban] in [[mask, LONG_KEY], [LONG_KEY, mask]] {
+        output(b, &format!("key ban {ban}"));
+        assert_eq!(masks_in(&output(b, "key bans")), [mask].into());
+        assert_eq!(send(b, "/"), 429);
+        output(b, &format!("key unban {unban}"));
+        wait_until("the reset", PATIENCE, || send(b, "/") == 200);
+    }
+    for mut node in nodes {
+        node.signal(Signal::TERM);
+        assert!(node.wait(PATIENCE).success());
+    }
+    let kept = contents(&fleet.folder().join("kept"));
+    assert!(kept.contains(mask) && !kept.contains("PLANTED"));
+}
+
+#[test]
+fn why_finds_the_denials_of_a_credential_by_its_mask_and_top_never_has_it_whole() {
+    let node = Node::start(&Config::new(&PER_KEY.replace("header:X-Api-Key", "cookie:sid")));
+    let send = |target| forward(&node, target, &[("Cookie", "sid=PLANTED")]);
+    assert_eq!(["/", "/", "/", "/closed"].map(send), [200, 200, 429, 429]);
+    let top = output(&node, "top --show-keys");
+    let [mask] = Vec::from_iter(masks_in(&top))[..] else { panic!("{top}") };
+    let found = output(&node, &format!("why --key {mask} --json"));
+    let found: Value = serde_json::from_str(&found).expect("JSON");
+    assert_eq!(found["denials"].as_array().map(Vec::len), Some(2), "{found}");
+    assert_eq!(found["missing"], serde_json::json!([]));
+}
+
+#[test]
+fn usage_keeps_the_long_keys_of_a_table() {
+    let limit = "[[limit]]\nname = \"plans\"\nrate = \"1/h\"\ncustomers = \"table.csv\"";
+    let fixture = Fixture::new(&Config::new(limit));
+    fs::write(fixture.folder().join("table.csv"), format!("key,rate\n{LONG_KEY},5/h\n"))
+        .expect("a table");
+    assert!(command(&fixture.start(), "usage", 0).stdout.contains(LONG_KEY));
+}

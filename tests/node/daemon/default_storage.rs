@@ -10,7 +10,7 @@ use testkit::fleet::await_connected;
 use testkit::node::STATE_DIRECTORY;
 use testkit::process::{finish, rlnode_in, skip};
 use testkit::time::PATIENCE;
-use testkit::{Config, Ended, Fixture, Fleet, Node, run, wait_until};
+use testkit::{Config, Ended, Fixture, Fleet, Listener, Node, check, run, wait_until};
 
 use super::storage::{await_saved, copy_folder, debit_each, files, left_of_each, limits, operate};
 
@@ -251,10 +251,9 @@ fn a_standalone_node_finds_its_folder_under_a_new_name_and_beside_a_new_state_di
     assert_eq!(left_of_each(&spawn(&fixture, "agent:rlnode").await_ready()), [9_000; 6]);
 }
 
-/// A stop and start lifted all bans. A restart kept even those of keyed hashes, which no longer
-/// matched anybody, and `key bans` listed them.
+/// A stop and start lifted all bans. A restart kept those of masks, which no longer matched anybody.
 #[test]
-fn a_node_that_gains_or_loses_its_cluster_keeps_the_bans_that_still_match() {
+fn a_node_that_gains_or_loses_its_cluster_keeps_its_bans() {
     for (is_member, is_handover) in [(false, false), (false, true), (true, false)] {
         let fleet = Fleet::new(&["a"], &limits());
         let fixture = fleet.fixture("a");
@@ -265,15 +264,22 @@ fn a_node_that_gains_or_loses_its_cluster_keeps_the_bans_that_still_match() {
         fs::write(fixture.config_path(), before).unwrap();
         let mut node = start(&fixture);
         let long = "k".repeat(2_000);
-        // A standalone node does not give up the bans that need its secret.
-        let keys = ["mallory", "forgiven", "masked-0123456789abcdef", &long];
-        for key in &keys[..if is_member { 4 } else { 2 }] {
+        let banned = ["mallory", "an-api-key-0123456789", &long];
+        let forgiven = ["forgiven", "a-forgiven-api-key"];
+        for key in banned.iter().chain(&forgiven) {
             operate(&node, &["ban", key]);
         }
         operate(&node, &["ban", "--ip", "192.0.2.0/24"]);
         await_saved(&node);
-        operate(&node, &["unban", "forgiven"]);
+        for key in forgiven {
+            operate(&node, &["unban", key]);
+        }
         await_saved(&node);
+        let kept = operate(&node, &["bans"]);
+        assert_eq!([kept.lines().count(), kept.matches("masked-").count()], [4, 2], "{kept}");
+        let is_banned = |node: &Node, key: &str| {
+            node.client(Listener::Stream).decide(&check("/", key)).reason == "banned"
+        };
 
         fs::write(fixture.config_path(), after).unwrap();
         if is_handover {
@@ -282,11 +288,20 @@ fn a_node_that_gains_or_loses_its_cluster_keeps_the_bans_that_still_match() {
             node.crash();
             node = start(&fixture);
         }
-        let kept = "mallory until it is ended\n192.0.2.0/24 until it is ended\n";
         assert_eq!(operate(&node, &["bans"]), kept);
         await_saved(&node);
         node.end(Signal::TERM);
-        assert_eq!(operate(&start(&fixture), &["bans"]), kept);
+        let node = start(&fixture);
+        assert_eq!(operate(&node, &["bans"]), kept);
+        assert!(forgiven.iter().all(|key| !is_banned(&node, key)));
+        assert!(banned.iter().all(|key| is_banned(&node, key)));
+        let mask = kept.split_whitespace().find(|it| it.starts_with("masked-")).unwrap();
+        operate(&node, &["unban", mask]);
+        assert_eq!(banned.iter().filter(|key| is_banned(&node, key)).count(), 2);
+        for key in banned {
+            run(&["key", "unban", key, "--addr", &node.http_path().to_string_lossy()]);
+        }
+        assert_eq!(operate(&node, &["bans"]), "192.0.2.0/24 until it is ended\n");
     }
 }
 

@@ -127,7 +127,7 @@ fn operator_commands_accept_a_long_key() {
     key_command(&node, &["ban", &alice]);
     assert!(!allowed(&alice));
     let bans = key_command(&node, &["bans"]).stdout;
-    assert!(bans.contains("eyJhbGcixxx") && !bans.contains(&alice), "{bans}");
+    assert!(bans.starts_with("masked-") && !bans.contains("eyJhbGci"), "{bans}");
     key_command(&node, &["unban", &alice]);
     assert!(allowed(&alice) && !allowed(&bob));
 }

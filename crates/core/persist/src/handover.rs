@@ -10,12 +10,12 @@ use limiter::internals::{
 use limiter::{Limit, Limiter};
 use wire::exact::{ExactMessage, Takes, read_message, read_owed, write_message, write_owed};
 use wire::history::{read_history, write_history};
-use wire::peer::{write_commands, write_reservations};
+use wire::peer::{write_reservations, write_saved_commands};
 use wire::saved::{read_saved, write_saved};
 
 use crate::clocks::node_ns;
 use crate::journal;
-use crate::lists::{read_commands, read_reservations};
+use crate::lists::{read_commands, read_foreign_commands, read_reservations};
 
 /// The buckets or rows that are read in one go.
 const PART_ITEMS: usize = 2_048;
@@ -82,7 +82,9 @@ impl UsageSender {
         let mut pass = self.pass.take().unwrap_or_else(|| {
             if self.commands != limiter.command_changes() {
                 let (commands, cursor) = limiter.commands_since(now_ns, self.commands, usize::MAX);
-                add_lists(out, (COMMANDS, boot_ns), &commands, write_commands);
+                add_lists(out, (COMMANDS, boot_ns), &commands, |out, commands| {
+                    write_saved_commands(out, commands, limiter.digest_key())
+                });
                 self.commands = cursor;
             }
             let new_records = ledger.take_new(LedgerReader::Successor);
@@ -227,9 +229,8 @@ impl UsageReceiver {
             (now_ns.saturating_sub(saved_ns), self.has_same_secret(limiter));
         match list.kind {
             COMMANDS => {
-                let mut commands = read_commands(bytes, age_ns).ok_or(MalformedList)?;
-                commands.retain(|it| has_same_secret || it.target.outlasts_secret());
-                limiter.merge_commands(now_ns, commands);
+                let read = if has_same_secret { read_commands } else { read_foreign_commands };
+                limiter.merge_commands(now_ns, read(bytes, age_ns).ok_or(MalformedList)?);
             }
             BUCKETS | RESERVATIONS | HISTORY | TAKES | DOUBTS if !has_same_secret => {}
             BUCKETS => {

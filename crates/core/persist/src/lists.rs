@@ -1,7 +1,7 @@
 //! Decodes the saved lists that have the form of peer frames.
 
 use limiter::internals::{OperatorCommand, ReservationRecord};
-use wire::peer::{PeerDecoded, PeerFrame, decode_peer};
+use wire::peer::{PeerDecoded, PeerFrame, decode_peer, read_digest_key};
 
 /// Decodes bans and key overrides that were saved `age_ns` ago.
 pub(crate) fn read_commands(bytes: &[u8], age_ns: u64) -> Option<Vec<OperatorCommand>> {
@@ -16,6 +16,16 @@ pub(crate) fn read_commands(bytes: &[u8], age_ns: u64) -> Option<Vec<OperatorCom
         }
     }
     Some(commands)
+}
+
+/// Like [`read_commands`], for a list from a node with another secret. It keeps only the commands
+/// that still name the same callers.
+pub(crate) fn read_foreign_commands(bytes: &[u8], age_ns: u64) -> Option<Vec<OperatorCommand>> {
+    let digest_key = read_digest_key(bytes);
+    let carry_over = |command: OperatorCommand| {
+        Some(OperatorCommand { target: command.target.under_other_secret(digest_key)?, ..command })
+    };
+    Some(read_commands(bytes, age_ns)?.into_iter().filter_map(carry_over).collect())
 }
 
 /// Decodes records of reservations that were saved at `written_ns` on the limiter's clock.

@@ -1,8 +1,6 @@
 //! Finds the key behind a sampled check, and passes it to the [heavy hitters](crate::top). It does
 //! the same for a denial without a bucket and the [history](crate::denials).
 
-use std::borrow::Cow;
-
 use super::context::Stages;
 use super::intent::{Intent, RuleMatch};
 use super::rule_check::RuleCheck;
@@ -11,7 +9,7 @@ use crate::bucket::Allowance;
 use crate::counters::{RuleEvent, Sample};
 use crate::denials::{DenialKind, PartHashes, part_hashes};
 use crate::model::{KEY_FIELD, Op, Reason, Request, Terms};
-use crate::plan::{Matched, Plan, Rule};
+use crate::plan::{KeyText, Matched, Plan, Rule};
 use crate::state::LimiterState;
 use crate::top::SampledCheck;
 
@@ -61,6 +59,7 @@ impl<'a, 'r> Callers<'a, 'r> {
             && let Some(sample) = state.top.refusals.add_denied(RuleEvent::Denied)
         {
             let key = state.plan().shown(state.hasher.digester(), KEY_FIELD, request.key);
+            let key = KeyText::of_field(KEY_FIELD, key);
             let denial_hash = state.denials.hash_without_bucket(&state.hasher, None, request);
             let check = SampledCheck { rule: None, key: &key, denial_hash, reason, cost: 0 };
             state.top.record(state.hasher.digester(), &check, sample);
@@ -121,7 +120,7 @@ impl<'a, 'r> Callers<'a, 'r> {
         matched: RuleMatch<'_>,
         terms: Option<Terms>,
     ) -> TicketMatch {
-        let key = self.key_of(state, plan, &matched).unwrap_or_default().into();
+        let key = self.key_of(state, plan, &matched).unwrap_or_default().into_owned();
         let parts = matched.hash.map(|hash| self.parts_of(state, plan, matched.rule, hash));
         TicketMatch {
             terms,
@@ -137,14 +136,14 @@ impl<'a, 'r> Callers<'a, 'r> {
         state: &LimiterState,
         plan: &Plan,
         matched: &RuleMatch<'_>,
-    ) -> Option<Cow<'a, [u8]>> {
+    ) -> Option<KeyText<'a>> {
         let RuleMatch { rule, hash, .. } = *matched;
         let shown = |name: &str, value| plan.shown(state.hasher.digester(), name, value);
         if !state.top.is_enabled() {
             return None;
         }
         match self.ticket_match(rule, hash) {
-            Some(kept) => Some(Cow::Borrowed(&kept.key)),
+            Some(kept) => Some(kept.key.as_borrowed()),
             None => Some(rule.template.fill(self.request_of(state, plan, rule, hash)?, shown)),
         }
     }

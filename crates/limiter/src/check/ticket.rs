@@ -5,7 +5,7 @@ use super::intent::{Intent, RuleMatch};
 use crate::bucket::PlaceId;
 use crate::denials::PartHashes;
 use crate::model::{BucketId, Decision, RuleNumber, Terms};
-use crate::plan::{Plan, Rule};
+use crate::plan::{KeyText, Plan, Rule};
 use crate::uplink::PendingReply;
 
 /// The result of a check that may be deferred.
@@ -64,7 +64,7 @@ pub(super) struct TicketMatch {
     /// The request's own parameters, if the ticket covers several requests.
     pub(super) terms: Option<Terms>,
     /// The key for the heavy hitters. It is empty if the limiter keeps none.
-    pub(super) key: Box<[u8]>,
+    pub(super) key: KeyText<'static>,
     /// The hashes of the key's values, for the history of denials.
     pub(super) parts: PartHashes,
 }
@@ -79,7 +79,7 @@ impl TicketMatch {
             cost,
             place,
             terms: None,
-            key: Box::default(),
+            key: KeyText::default(),
             parts: PartHashes::new(),
         }
     }

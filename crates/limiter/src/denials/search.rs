@@ -76,18 +76,26 @@ impl DenialHistory {
             seen: SortedSet::new(),
             result: Denials { stops, ..Denials::default() },
         };
+        let denier_of = |key: &ListedKey<'_>| deniers.iter().rfind(|it| it.rule_name == key.rule);
+        let listed: Vec<_> =
+            listed.iter().filter_map(|it| Some((denier_of(it)?, it.hash))).collect();
+        let is_listed = |denier: &Denier| listed.iter().any(|(it, _)| it.rule_id == denier.rule_id);
         for denier in &deniers {
-            search.look_into(denier, &self.caller_templates);
+            let has_searched = search.look_into(denier, &self.caller_templates);
+            if !has_searched && !is_listed(denier) {
+                search.note_missing(denier, &self.caller_templates);
+            }
         }
-        for key in listed {
-            let Some(denier) = deniers.iter().rfind(|it| it.rule_name == key.rule) else {
+        for (denier, hash) in &listed {
+            if search.seen.contains(hash) {
                 continue;
-            };
-            // The given values are not those behind the text, so other limits may have more.
-            if !search.seen.contains(&key.hash) {
-                let fields = denier.template.sources().filter(|it| is_value(it));
-                search.result.missing.extend(fields.map(|it| it.name().to_owned()));
-                search.collect(denier, &denier.template.to_text(), key.hash, |_| true);
+            }
+            search.collect(denier, &denier.template.to_text(), *hash, |_| true);
+            // The given values are not those behind the text, so other rules may have more.
+            for name in denier.template.sources().filter(|it| is_value(it)).map(KeySource::name) {
+                if deniers.iter().any(|it| it.template.reads(name) && !is_listed(it)) {
+                    search.result.missing.insert(name.to_owned());
+                }
             }
         }
         search.result
@@ -108,8 +116,9 @@ struct Search<'a, 'r> {
 type Lead = (String, Vec<u64>);
 
 impl Search<'_, '_> {
-    /// Follows the leads until one finds denials, because the next would find those again.
-    fn look_into(&mut self, denier: &Denier, caller_templates: &[KeyTemplate]) {
+    /// Follows the leads until one finds denials, because the next would find those again. Returns
+    /// `false` if the readings have no value to search by.
+    fn look_into(&mut self, denier: &Denier, caller_templates: &[KeyTemplate]) -> bool {
         let template = &denier.template;
         let mut id = denier.rule_id;
         let mut leads = Vec::new();
@@ -125,23 +134,27 @@ impl Search<'_, '_> {
         let has_values = leads.iter().any(|(_, hashes)| !hashes.is_empty());
         let has_found = leads.iter().any(|lead| self.follow(denier, lead));
         if has_found && !denier.has_buckets {
-            return;
+            return true;
         }
         let mut has_guessed = false;
         for lead in self.by_key_as_attribute(id, template) {
             has_guessed |= self.follow(denier, &lead);
         }
-        let since_ns = *self.times_ns.start();
-        if !has_values && !has_guessed && may_have_applied(self.ruled_out, denier, since_ns) {
-            // One value of a key is enough.
-            let template = if denier.has_buckets { template } else { &caller_templates[0] };
-            let is_wanted = |it: &&KeySource| is_value(it) && names_caller(template, it);
-            let wanted = template.sources().find(is_wanted).map(KeySource::name);
-            let nearest = self.readings.iter().min_by_key(|it| template.absent(it).count());
-            let absent = nearest.into_iter().flat_map(|it| template.absent(it));
-            let absent = absent.filter(|it| wanted.is_none_or(|wanted| wanted == *it));
-            self.result.missing.extend(absent.map(str::to_owned));
+        has_values || has_guessed
+    }
+
+    /// Notes the value that a search in `denier` lacks. One value of a key is enough.
+    fn note_missing(&mut self, denier: &Denier, caller_templates: &[KeyTemplate]) {
+        if !may_have_applied(self.ruled_out, denier, *self.times_ns.start()) {
+            return;
         }
+        let template = if denier.has_buckets { &denier.template } else { &caller_templates[0] };
+        let is_wanted = |it: &&KeySource| is_value(it) && names_caller(template, it);
+        let wanted = template.sources().find(is_wanted).map(KeySource::name);
+        let nearest = self.readings.iter().min_by_key(|it| template.absent(it).count());
+        let absent = nearest.into_iter().flat_map(|it| template.absent(it));
+        let absent = absent.filter(|it| wanted.is_none_or(|wanted| wanted == *it));
+        self.result.missing.extend(absent.map(str::to_owned));
     }
 
     fn by_whole_key(&self, id: u64, template: &KeyTemplate) -> Lead {

@@ -8,9 +8,9 @@ use crate::counters::Counts;
 use crate::denial_table::{DenialGap, DenialScope};
 use crate::denials::{Denials, ListedKey, SavedDenials};
 use crate::model::{BucketId, LockoutStanding, Readings, Request};
-use crate::plan::{KeySource, Plan, shared_spelling};
+use crate::plan::{DigestKey, Plan, shared_spelling};
 use crate::store::Occupancy;
-use crate::top::Top;
+use crate::top::{Labels, Top};
 
 /// Hashes of the active plan. They are keyed with the secret, so only the members of one cluster
 /// can compare them, and they reveal no listed key.
@@ -60,11 +60,12 @@ impl Limiter {
 
     /// Returns the `keys_max` keys with the most checks and denials in each limit. The counts cover
     /// the last `minutes`, at most [`crate::internals::TOP_MINUTES_MAX`], and up to a minute before them. They
-    /// are empty without [`Self::enable_top`].
+    /// are empty without [`Self::enable_top`]. Show them only after [`Top::mask_keys`].
     #[doc(hidden)]
     pub fn top(&self, now_ns: u64, minutes: u8, keys_max: usize) -> Top {
         self.state.top.advance(now_ns, &self.state.plan());
-        self.state.top.read(now_ns, minutes, keys_max, &self.state.names)
+        let labels = Labels { names: &self.state.names, digester: self.state.hasher.digester() };
+        self.state.top.read(now_ns, minutes, keys_max, labels)
     }
 
     /// Starts to keep the history of denials.
@@ -159,12 +160,7 @@ impl Limiter {
         request: &Request<'_>,
     ) -> Vec<(String, Vec<u8>)> {
         let plan = self.state.plan();
-        let Some(rule) = plan.rule(bucket.rule_number) else { return Vec::new() };
-        let value_of = |name: &str| {
-            let value = rule.template.value(&KeySource::Attribute(name.to_owned()), request)?;
-            Some((name.to_owned(), value.as_slice().to_vec()))
-        };
-        rule.template.path_fields().filter_map(value_of).collect()
+        plan.rule(bucket.rule_number).map(|it| it.values_in_path(request)).unwrap_or_default()
     }
 
     /// Returns the memory of the tables in the history of denials.
@@ -177,6 +173,12 @@ impl Limiter {
     #[doc(hidden)]
     pub fn mask_if<'v>(&self, is_secret: bool, value: &'v [u8]) -> Cow<'v, [u8]> {
         if is_secret { self.state.hasher.digester().mask(value) } else { value.into() }
+    }
+
+    /// Returns the key of the masks. Saved bans need it to outlast a change of the secret.
+    #[doc(hidden)]
+    pub fn digest_key(&self) -> DigestKey {
+        self.state.hasher.digester().key()
     }
 
     /// Returns the digests of the active plan.

@@ -374,10 +374,10 @@ impl Limiter {
         operator::set_quota(&self.state, now_ns, bucket, quota, None)
     }
 
-    /// Returns the active bans.
+    /// Returns the active bans, with masks for the keys that are or may be secrets.
     #[doc(hidden)]
     pub fn bans(&self, now_ns: u64) -> Vec<Banned> {
-        self.commands.bans(now_ns)
+        operator::listed_bans(&self.state, self.commands.bans(now_ns))
     }
 
     /// Returns the active key overrides.

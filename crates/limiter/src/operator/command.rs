@@ -2,7 +2,7 @@
 
 use super::quota::calendar_of;
 use crate::model::{CalendarSpan, Quota, Rate, Subject, Window};
-use crate::plan::{Rule, is_abbreviation, is_mask};
+use crate::plan::{DigestKey, Digester, FormerMask, Rule, is_abbreviation, is_mask};
 
 /// The target of a replicated operator command.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -19,12 +19,22 @@ pub enum CommandTarget {
 }
 
 impl CommandTarget {
-    /// Whether it names the same callers under another secret. A keyed hash then names nobody.
-    pub fn outlasts_secret(&self) -> bool {
-        match self {
-            Self::Ban(Subject::Network(_)) => true,
-            Self::Ban(Subject::Key(key)) => !is_mask(key) && !is_abbreviation(key),
-            Self::Override { .. } => false,
+    /// Whether it is a ban that has only a digest of its key.
+    pub fn needs_digest_key(&self) -> bool {
+        matches!(self, Self::Ban(Subject::Key(key)) if is_mask(key) || is_abbreviation(key))
+    }
+
+    /// The target that names the same callers under another secret, if there is one. `digest_key` is
+    /// that of the target's own secret.
+    pub fn under_other_secret(self, digest_key: Option<DigestKey>) -> Option<Self> {
+        match &self {
+            Self::Ban(Subject::Key(key)) if self.needs_digest_key() => {
+                let digest_key = digest_key?;
+                let number = Digester::with_key(&digest_key).mask_number(key);
+                Some(Self::Ban(Subject::Key(FormerMask { number, digest_key }.to_stored())))
+            }
+            Self::Ban(_) => Some(self),
+            Self::Override { .. } => None,
         }
     }
 }

@@ -210,7 +210,7 @@ impl ActiveCommands {
                 let CommandTarget::Ban(subject) = target else { return None };
                 Some((subject.clone(), active.until_ns))
             });
-            state.set_bans(Bans::new(bans));
+            state.set_bans(Bans::new(bans, state.hasher.digester()));
         }
         if std::mem::take(&mut registers.have_overrides_changed) {
             registers.extend_overrides(state, now_ns);

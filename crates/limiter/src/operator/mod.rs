@@ -1,17 +1,16 @@
 //! Applies operator commands: resets, grants, bans and key overrides.
 
+mod bans;
 mod blocks;
 mod command;
 mod commands;
 mod grant;
 mod quota;
 
-use crate::model::{
-    BucketId, KEY_FIELD, Operated, Operation, OperationError, Request, Subject, also_reached_key,
-    has_short_scheme,
-};
+use crate::model::{BucketId, Operated, Operation, OperationError, Request, has_short_scheme};
 use crate::plan::Matched;
 use crate::state::LimiterState;
+pub(crate) use bans::listed_bans;
 pub use blocks::BlockedKey;
 pub(crate) use blocks::{blocked_keys, end_blocks};
 pub use command::{
@@ -30,7 +29,6 @@ pub(crate) fn operate(
     operation: &Operation<'_>,
     granted: &mut Vec<BucketId>,
 ) -> Result<Operated, OperationError> {
-    let ban_of = |subject| ban_of(state, commands, now_ns, subject);
     let (targets, effect) = match operation {
         Operation::Reset { request, limit } => {
             return grant::grant(state, now_ns, request, *limit, u64::MAX, granted);
@@ -39,15 +37,11 @@ pub(crate) fn operate(
             return grant::grant(state, now_ns, request, *limit, *units, granted);
         }
         Operation::Ban { subject, for_ns } => {
-            (vec![ban_of(subject)?], Some(CommandEffect { for_ns: *for_ns, parameters: None }))
+            let targets = bans::to_begin(state, &commands.bans(now_ns), subject)?;
+            (targets, Some(CommandEffect { for_ns: *for_ns, parameters: None }))
         }
         Operation::Unban { subject } => {
-            let mut changed = commands.issue(state, now_ns, ban_of(subject)?, None)?;
-            for ban in commands.bans(now_ns).into_iter().filter(|it| has_scheme_before(it, subject))
-            {
-                changed |= commands.issue(state, now_ns, CommandTarget::Ban(ban.subject), None)?;
-            }
-            return Ok(Operated { changed: changed.into(), units: 0 });
+            (bans::to_end(state, &commands.bans(now_ns), subject)?, None)
         }
         Operation::Override { request, limit, quota, for_ns } => {
             let (id, targets) = override_of(state, request, limit)?;
@@ -65,35 +59,6 @@ pub(crate) fn operate(
         has_changed |= commands.issue(state, now_ns, target, effect.clone())?;
     }
     Ok(Operated { changed: has_changed.into(), units: 0 })
-}
-
-fn ban_of(
-    state: &LimiterState,
-    commands: &ActiveCommands,
-    now_ns: u64,
-    subject: &Subject,
-) -> Result<CommandTarget, OperationError> {
-    let Subject::Key(key) = subject else { return Ok(CommandTarget::Ban(subject.clone())) };
-    // No request can have a key outside the bounds.
-    let request = Request::check(b"", key);
-    request.validate().map_err(OperationError::Request)?;
-    // A reload may have changed whether keys are secret, so an active ban can have either form.
-    if state.plan().is_secret(KEY_FIELD) || state.has_masked_bans() || has_short_scheme(key) {
-        let digester = state.hasher.digester();
-        let mask = digester.mask(key);
-        let is_same =
-            |ban: &Banned| matches!(&ban.subject, Subject::Key(it) if digester.mask(it) == mask);
-        if let Some(active) = commands.bans(now_ns).into_iter().find(is_same) {
-            return Ok(CommandTarget::Ban(active.subject));
-        }
-    }
-    Ok(CommandTarget::Ban(Subject::Key(stored_key(state, &request))))
-}
-
-/// Whether `ban` is that of `Bearer KEY` or the like, and so applies to the `subject` `KEY` too.
-fn has_scheme_before(ban: &Banned, subject: &Subject) -> bool {
-    let (Subject::Key(banned), Subject::Key(key)) = (&ban.subject, subject) else { return false };
-    also_reached_key(banned).is_some_and(|bare| bare == *key)
 }
 
 /// What a ban or key override keeps of the key, and tells the peers.

@@ -4,8 +4,8 @@ use std::net::IpAddr;
 
 use hashbrown::HashMap;
 
-use super::long::Digester;
-use super::secrets::is_mask;
+use super::long::{DigestKey, Digester};
+use super::secrets::{FormerMask, number_in_mask};
 use crate::model::{
     BEARER, Lists, NetworkMap, OPERATION_KEY_BYTES_MAX, Reason, Request, Subject, Verdict, Wait,
     also_reached_key, ip,
@@ -16,31 +16,19 @@ use crate::model::{
 pub(crate) struct Subjects<T> {
     keys: HashMap<Vec<u8>, T>,
     networks: NetworkMap<T>,
-    /// Whether a key is a mask. Only then does a check pay for the mask of its own key.
-    has_masks: bool,
-    /// Whether a key is a mask, or may be an abbreviation that begins with [`BEARER`].
-    may_hide_scheme: bool,
 }
 
 impl<T> Subjects<T> {
     /// Returns the previous value of `subject`, if any.
     pub(crate) fn insert(&mut self, subject: Subject, value: T) -> Option<T> {
         match subject {
-            Subject::Key(key) => {
-                self.has_masks |= is_mask(&key);
-                self.may_hide_scheme |= self.has_masks || key.starts_with(BEARER);
-                self.keys.insert(key, value)
-            }
+            Subject::Key(key) => self.keys.insert(key, value),
             Subject::Network(network) => self.networks.insert(network, value),
         }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
         self.keys.is_empty() && !self.has_networks()
-    }
-
-    pub(crate) fn has_masks(&self) -> bool {
-        self.has_masks
     }
 
     fn has_networks(&self) -> bool {
@@ -112,65 +100,107 @@ impl CompiledLists {
 }
 
 /// The subjects that operators have banned, each with the end of its ban, if it has one.
-pub(crate) type Bans = Subjects<Option<u64>>;
+#[derive(Debug, Default)]
+pub(crate) struct Bans {
+    /// The networks, and the keys that are no masks.
+    subjects: Subjects<Option<u64>>,
+    /// One for each secret under which a ban has a mask. Only a change of the secret adds another.
+    masked: Vec<MaskedBans>,
+    /// Whether a key is a mask, or may be an abbreviation that begins with [`BEARER`]. Only then
+    /// does a check pay for digests of its own key.
+    has_hidden_keys: bool,
+}
+
+#[derive(Debug)]
+struct MaskedBans {
+    digester: Digester,
+    by_number: HashMap<u64, Option<u64>>,
+}
 
 impl Bans {
-    pub(crate) fn new(bans: impl Iterator<Item = (Subject, Option<u64>)>) -> Self {
-        let mut subjects = Self::default();
-        for (subject, until_ns) in bans {
-            subjects.insert(subject, until_ns);
+    pub(crate) fn new(all: impl Iterator<Item = (Subject, Option<u64>)>, own: &Digester) -> Self {
+        let mut bans = Self::default();
+        for (subject, until_ns) in all {
+            bans.insert(subject, until_ns, own);
         }
         // A stored ban of `Bearer KEY` must stop `KEY`, and nobody can be asked to rewrite it.
-        let bare =
-            subjects.keys.iter().filter_map(|(key, until)| Some((also_reached_key(key)?, *until)));
+        let keys = &mut bans.subjects.keys;
+        let bare = keys.iter().filter_map(|(key, until)| Some((also_reached_key(key)?, *until)));
         for (key, until_ns) in Vec::from_iter(bare) {
-            let longest = subjects.keys.entry(key).or_insert(until_ns);
+            let longest = keys.entry(key).or_insert(until_ns);
             *longest = longest.zip(until_ns).map(|(one, other)| one.max(other));
         }
-        subjects
+        bans
+    }
+
+    fn insert(&mut self, subject: Subject, until_ns: Option<u64>, own: &Digester) {
+        if let Subject::Key(key) = &subject {
+            if let Some(number) = number_in_mask(key) {
+                return self.insert_mask(number, own.key(), until_ns);
+            }
+            if let Some(former) = FormerMask::from_stored(key) {
+                return self.insert_mask(former.number, former.digest_key, until_ns);
+            }
+            self.has_hidden_keys |= key.starts_with(BEARER);
+        }
+        self.subjects.insert(subject, until_ns);
+    }
+
+    fn insert_mask(&mut self, number: u64, digest_key: DigestKey, until_ns: Option<u64>) {
+        self.has_hidden_keys = true;
+        if let Some(known) = self.masked.iter_mut().find(|it| it.digester.key() == digest_key) {
+            known.by_number.insert(number, until_ns);
+            return;
+        }
+        let digester = Digester::with_key(&digest_key);
+        self.masked.push(MaskedBans { digester, by_number: [(number, until_ns)].into() });
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.subjects.is_empty() && self.masked.is_empty()
     }
 
     /// Returns the effect of the ban of the key of `request`, if one applies at `now_ns`.
     #[inline(always)]
     fn find_key(&self, now_ns: u64, request: &Request<'_>, digester: &Digester) -> Option<Listing> {
         // A ban has a long key in its abbreviated form.
-        if let Some(until_ns) = self.keys.get(&*digester.name(request.key))
+        if let Some(until_ns) = self.subjects.keys.get(&*digester.name(request.key))
             && let Some(listing) = Listing::from_ban(now_ns, *until_ns)
         {
             return Some(listing);
         }
-        if !self.may_hide_scheme {
+        if !self.has_hidden_keys {
             return None;
         }
-        self.find_hidden_key(now_ns, request, digester)
+        self.find_hidden_key(now_ns, request.key, digester)
     }
 
-    /// Like [`Self::find_key`], among the bans that have only a digest of their key.
+    /// Like [`Self::find_key`], among the bans that have only a digest of their key. A digest does not
+    /// reveal the key behind its scheme, so this also looks for `Bearer KEY`.
     #[inline(never)]
-    fn find_hidden_key(
-        &self,
-        now_ns: u64,
-        request: &Request<'_>,
-        digester: &Digester,
-    ) -> Option<Listing> {
-        let find = |stored: &[u8]| Listing::from_ban(now_ns, *self.keys.get(stored)?);
-        // The ban of a credential has only its mask, which costs a hash to compute.
-        let find_mask = |key: &[u8]| self.has_masks.then(|| find(&digester.mask(key))).flatten();
-        find_mask(request.key).or_else(|| {
-            // A digest does not reveal the key behind its scheme.
-            let is_long = BEARER.len() + request.key.len() > OPERATION_KEY_BYTES_MAX;
-            if !self.has_masks && !is_long {
-                return None;
+    fn find_hidden_key(&self, now_ns: u64, key: &[u8], digester: &Digester) -> Option<Listing> {
+        let is_long = BEARER.len() + key.len() > OPERATION_KEY_BYTES_MAX;
+        let long = is_long.then(|| [BEARER, key].concat());
+        for MaskedBans { digester, by_number } in &self.masked {
+            let with_scheme = match &long {
+                Some(whole) => digester.mask_number(whole),
+                None => digester.mask_number_of_parts(BEARER, key),
+            };
+            for number in [digester.mask_number(key), with_scheme] {
+                if let Some(until_ns) = by_number.get(&number)
+                    && let Some(listing) = Listing::from_ban(now_ns, *until_ns)
+                {
+                    return Some(listing);
+                }
             }
-            let whole = [BEARER, request.key].concat();
-            find(&digester.name(&whole)).or_else(|| find_mask(&whole))
-        })
+        }
+        Listing::from_ban(now_ns, *self.subjects.keys.get(&*digester.name(&long?))?)
     }
 
     /// Returns the smallest banned network around `address`, of those whose bans apply at `now_ns`.
     #[inline(always)]
     fn find_network(&self, now_ns: u64, address: IpAddr) -> Option<ListedNetwork> {
-        self.networks.containing(address).find_map(|(prefix, until_ns)| {
+        self.subjects.networks.containing(address).find_map(|(prefix, until_ns)| {
             let listing = Listing::from_ban(now_ns, *until_ns)?;
             Some(ListedNetwork { listing, prefix, is_operator: true })
         })
@@ -225,7 +255,8 @@ impl Listing {
         }
 
         // Without networks, a check need not parse its address, and one that cannot be read is no error.
-        let has_networks = bans.has_networks() || lists.is_some_and(Subjects::has_networks);
+        let has_networks =
+            bans.subjects.has_networks() || lists.is_some_and(Subjects::has_networks);
         if !has_networks {
             return Ok(None);
         }

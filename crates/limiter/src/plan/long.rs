@@ -1,8 +1,9 @@
 //! Replaces long request values by a keyed digest.
 
 use std::borrow::Cow;
+use std::hash::Hasher;
 
-use siphasher::sip128::SipHasher13;
+use siphasher::sip128::{Hasher128, SipHasher13};
 
 use crate::model::OPERATION_KEY_BYTES_MAX;
 
@@ -12,6 +13,8 @@ const PURPOSE: &[u8] = b"rlnode long value";
 const SHOWN_BYTES: usize = 64;
 
 pub(crate) type Digest = [u8; 16];
+/// The key of the masks and other digests. It derives from the secret, and does not reveal that.
+pub type DigestKey = [u8; 16];
 
 /// Hashes long values with a key derived from the cluster's secret. All members get the same
 /// digest, and a caller cannot construct a collision.
@@ -22,13 +25,27 @@ pub(crate) struct Digester {
 
 impl Digester {
     pub(crate) fn new(secret: &[u8; 16]) -> Self {
-        let key = SipHasher13::new_with_key(secret).hash(PURPOSE).as_bytes();
-        Self { keyed: SipHasher13::new_with_key(&key) }
+        Self::with_key(&SipHasher13::new_with_key(secret).hash(PURPOSE).as_bytes())
+    }
+
+    pub(crate) fn with_key(key: &DigestKey) -> Self {
+        Self { keyed: SipHasher13::new_with_key(key) }
+    }
+
+    pub(crate) fn key(&self) -> DigestKey {
+        self.keyed.key()
     }
 
     /// The 128-bit SipHash-1-3 of `value`. All versions must compute the same value.
     pub(crate) fn digest(&self, value: &[u8]) -> Digest {
         self.keyed.hash(value).as_bytes()
+    }
+
+    /// The digest of `parts`, as if they were one value.
+    pub(super) fn digest_parts(&self, parts: [&[u8]; 3]) -> Digest {
+        let mut hasher = self.keyed;
+        parts.into_iter().for_each(|part| hasher.write(part));
+        hasher.finish128().as_bytes()
     }
 
     /// The form of `key` that operators and peers see. A key longer than

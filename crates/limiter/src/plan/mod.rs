@@ -42,6 +42,7 @@ pub use customers::{
 pub(crate) use identity::{BucketHasher, unit_id, unkeyed_hash};
 pub use lists::ListConflict;
 pub(crate) use lists::{Bans, ListedBy, Listing, OpaqueAddress};
+pub use long::DigestKey;
 pub(crate) use long::{Digester, is_abbreviation};
 pub use matching::{CONSIDERED_MAX, Consideration, Considered, Fit, Lack, endpoint_elsewhere};
 pub use matching::{
@@ -56,5 +57,6 @@ pub use other_buckets::OtherBuckets;
 pub(crate) use owners::MemoryBudget;
 pub(crate) use plan_names::PlanName;
 pub use rule::{Rule, RuleAt, RuleGenerations};
-pub(crate) use secrets::is_mask;
+pub(crate) use secrets::{FormerMask, KeyText};
+pub use secrets::{MASK_BYTES, MASK_PREFIX, has_mask, is_mask, may_be_secret};
 pub(crate) use template::{HasOpaqueAddress, KeySource, KeyTemplate, MissingAttribute};

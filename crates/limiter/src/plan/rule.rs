@@ -7,7 +7,7 @@ use super::customers::{CustomerPlan, CustomerTable, Customers};
 use super::identity::{RuleIdentity, unit_id};
 use super::named::{NamedPlans, PlanRule};
 use super::naming::neutral_name;
-use super::template::KeyTemplate;
+use super::template::{KeySource, KeyTemplate};
 use crate::bucket::{Allowance, Parameters, SampledAs};
 use crate::counters::RuleCounters;
 use crate::denial_table::RuleTables;
@@ -299,7 +299,23 @@ impl Rule {
     /// Returns the key template with the values of `request`, for a person to read.
     #[doc(hidden)]
     pub fn key_text(&self, request: &Request<'_>) -> Vec<u8> {
-        self.template.fill(request, |_, value| value.into()).into_owned()
+        self.template.fill(request, |_, value| value.into()).bytes.into_owned()
+    }
+
+    /// Returns whether the values that its key reads from a forwarded request's path keep their case.
+    #[doc(hidden)]
+    pub fn has_case_sensitive_paths(&self) -> bool {
+        self.template.has_case_sensitive_paths
+    }
+
+    /// Returns the fields of the key that the path of `request` fills, each with its value.
+    #[doc(hidden)]
+    pub fn values_in_path(&self, request: &Request<'_>) -> Vec<(String, Vec<u8>)> {
+        let value_of = |name: &str| {
+            let value = self.template.value(&KeySource::Attribute(name.to_owned()), request)?;
+            Some((name.to_owned(), value.as_slice().to_vec()))
+        };
+        self.template.path_fields().filter_map(value_of).collect()
     }
 
     /// Returns the bits of an IPv4 address that form its key. See [`Limit::with_ipv4_prefix`].

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use super::long::Digester;
 use super::matching::PathValues;
+use super::secrets::KeyText;
 use crate::model::{
     ATTRIBUTE_NAME_BYTES_MAX, ATTRIBUTES_MAX, KEY_FIELD, Limit, NO_KEY, Request, Selector, ip,
 };
@@ -37,7 +38,7 @@ pub(crate) struct KeyTemplate {
     /// Fills the attributes that a request lacks.
     path: Option<Arc<PathValues>>,
     /// See [`Limit::with_case_sensitive_paths`].
-    has_case_sensitive_paths: bool,
+    pub(super) has_case_sensitive_paths: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -328,32 +329,37 @@ impl KeyTemplate {
         &self,
         request: &Request<'a>,
         shown: impl Fn(&str, &'a [u8]) -> Cow<'a, [u8]>,
-    ) -> Cow<'a, [u8]> {
+    ) -> KeyText<'a> {
+        let field = |name: &str, value| KeyText::of_field(name, shown(name, value));
         let text_of = |source: &KeySource| match source {
             KeySource::Key => match self.keyless_address(request) {
-                Some(text) => [NO_KEY, &ip::to_text(text, self.prefixes)].join(&b'@').into(),
-                None => shown(KEY_FIELD, request.key),
-            },
-            KeySource::Endpoint => Cow::Borrowed(request.endpoint),
-            KeySource::Attribute(name) => match request.attribute(name) {
-                Some(value) if name == ip::ATTRIBUTE => ip::to_text(value, self.prefixes),
-                Some(value) => shown(name, value),
-                None => {
-                    let in_path = self.value_in_path(name, request);
-                    Cow::Owned(in_path.unwrap_or_else(|| format!("{{{name}}}").into_bytes()))
+                Some(text) => {
+                    KeyText::public([NO_KEY, &ip::to_text(text, self.prefixes)].join(&b'@'))
                 }
+                None => field(KEY_FIELD, request.key),
+            },
+            KeySource::Endpoint => KeyText::public(request.endpoint),
+            KeySource::Attribute(name) => match request.attribute(name) {
+                Some(value) if name == ip::ATTRIBUTE => {
+                    KeyText::public(ip::to_text(value, self.prefixes))
+                }
+                Some(value) => field(name, value),
+                None => match self.value_in_path(name, request) {
+                    Some(value) => KeyText::of_field(name, value.into()),
+                    None => KeyText::public(format!("{{{name}}}").into_bytes()),
+                },
             },
         };
         match self.parts.as_slice() {
-            [] => Cow::Borrowed(b"*"),
+            [] => KeyText::public(b"*"),
             [KeyPart::KeySource(source)] => text_of(source),
-            parts => Cow::Owned(parts.iter().fold(Vec::new(), |mut text, part| {
+            parts => parts.iter().fold(KeyText::default(), |mut text, part| {
                 match part {
-                    KeyPart::Literal(literal) => text.extend_from_slice(literal),
-                    KeyPart::KeySource(source) => text.extend_from_slice(&text_of(source)),
+                    KeyPart::Literal(literal) => text.append(&KeyText::public(&literal[..])),
+                    KeyPart::KeySource(source) => text.append(&text_of(source)),
                 }
                 text
-            })),
+            }),
         }
     }
 

@@ -18,14 +18,15 @@ pub use self::ranking::{KeyCount, KeyRanking, LimitTop, Top};
 use self::summary::{Occurrence, Summary};
 use crate::counters::{RuleCounters, Sample};
 use crate::model::Reason;
-use crate::plan::{Digester, Names, Plan, Rule};
+use crate::plan::{Digester, KeyText, Names, Plan, Rule};
 
 /// The number of whole minutes that a limiter remembers.
 pub const TOP_MINUTES_MAX: u8 = 5;
-/// A longer key is abbreviated to a prefix and a digest.
+/// A longer key keeps only the masks of its long values. If it is still longer, it is abbreviated to a
+/// prefix and a digest.
 const KEY_BYTES_MAX: usize = 256;
 /// The limits per minute that have a summary of their checks, and likewise of their denials and
-/// their units. With the longest keys, all summaries together then take about 65 MB.
+/// their units. With the longest keys, all summaries together then take about 70 MB.
 const LIMITS_MAX: usize = 128;
 /// A summary takes one event in two once it has counted twice this many, one in four at four
 /// times as many, and so on.
@@ -72,13 +73,20 @@ struct Summaries {
 pub(crate) struct SampledCheck<'a> {
     /// `None` means that no limit decided.
     pub(crate) rule: Option<&'a Rule>,
-    pub(crate) key: &'a [u8],
+    pub(crate) key: &'a KeyText<'a>,
     /// See [`KeyCount::denial_hash`].
     pub(crate) denial_hash: Option<u64>,
     /// [`Reason::Ok`] if the rule admitted the check.
     pub(crate) reason: Reason,
     /// In the rule's unit.
     pub(crate) cost: u64,
+}
+
+/// What a reader needs to name the rules, and to mask the keys.
+#[derive(Clone, Copy)]
+pub(crate) struct Labels<'a> {
+    pub(crate) names: &'a Names,
+    pub(crate) digester: &'a Digester,
 }
 
 impl HeavyHitters {
@@ -101,14 +109,18 @@ impl HeavyHitters {
         if !self.is_enabled() {
             return sample.take_no_more();
         }
-        let key = digester.abbreviate(check.key, KEY_BYTES_MAX);
+        let shortened =
+            (check.key.bytes.len() > KEY_BYTES_MAX).then(|| shorten(check.key, digester));
+        let key = shortened.as_ref().unwrap_or(check.key);
+        let name_at = check.rule.map(|rule| rule.name_at);
         let occurrence = Occurrence {
-            hash: u128::from_le_bytes(digester.digest(&key)),
-            key: &key,
+            // A key has an entry for each rule that decides for it.
+            hash: u128::from_le_bytes(digester.digest(&key.bytes)) ^ name_at.unwrap_or(0) as u128,
+            key,
             denial_hash: check.denial_hash,
             weight: sample.weight(),
             size: 1,
-            name_at: check.rule.map(|rule| rule.name_at),
+            name_at,
             is_shadow: check.rule.is_some_and(|rule| rule.shadow),
             reason: check.reason,
         };
@@ -154,12 +166,18 @@ impl HeavyHitters {
     }
 
     /// Adds up the minutes that overlap the last `minutes`.
-    pub(crate) fn read(&self, now_ns: u64, minutes: u8, keys_max: usize, names: &Names) -> Top {
+    pub(crate) fn read(
+        &self,
+        now_ns: u64,
+        minutes: u8,
+        keys_max: usize,
+        labels: Labels<'_>,
+    ) -> Top {
         let mut top = Top::default();
         if !self.is_enabled() {
             return top;
         }
-        let to_top = |minute: &Minute| minute.to_top(now_ns, keys_max > 0, names);
+        let to_top = |minute: &Minute| minute.to_top(now_ns, keys_max > 0, labels);
         let (current, past) = {
             let Minutes { current, past } = &*self.minutes.lock();
             (to_top(current), past.clone())
@@ -173,20 +191,20 @@ impl HeavyHitters {
 }
 
 impl Minute {
-    fn to_top(&self, now_ns: u64, has_keys: bool, names: &Names) -> Top {
+    fn to_top(&self, now_ns: u64, has_keys: bool, labels: Labels<'_>) -> Top {
         let mut limits = SortedMap::<String, LimitTop>::new();
-        let names = has_keys.then_some(names);
+        let labels = has_keys.then_some(labels);
         for (name, summary) in &self.checks.by_limit {
             let limit = limits.entry(name.clone()).or_default();
-            (limit.checks, limit.is_shadow) = (summary.to_ranking(names), summary.is_shadow);
+            (limit.checks, limit.is_shadow) = (summary.to_ranking(labels), summary.is_shadow);
         }
         for (name, summary) in &self.denials.by_limit {
             let limit = limits.entry(name.clone()).or_default();
-            (limit.denials, limit.is_shadow) = (summary.to_ranking(names), summary.is_shadow);
+            (limit.denials, limit.is_shadow) = (summary.to_ranking(labels), summary.is_shadow);
         }
         for (name, summary) in &self.units.by_limit {
             let limit = limits.entry(name.clone()).or_default();
-            limit.units = summary.to_ranking(names);
+            limit.units = summary.to_ranking(labels);
         }
         Top {
             window_ns: now_ns.saturating_sub(self.began_ns),
@@ -208,6 +226,12 @@ impl Summaries {
         summary.add(occurrence);
         one_in(summary.events)
     }
+}
+
+fn shorten(key: &KeyText<'_>, digester: &Digester) -> KeyText<'static> {
+    let masked = key.masked(digester);
+    let text = masked.as_deref().unwrap_or(&key.bytes);
+    KeyText::public(digester.abbreviate(text, KEY_BYTES_MAX).into_owned())
 }
 
 fn one_in(events: u64) -> u64 {

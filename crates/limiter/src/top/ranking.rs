@@ -38,18 +38,20 @@ pub struct LimitTop {
 pub struct KeyRanking {
     /// The events of all keys.
     pub total: u64,
-    /// The most events that a key outside `keys` can have. With sampling, that is an estimate.
+    /// The most events that a key can have in a rule for which `keys` lacks it. With sampling, that is an estimate.
     pub unlisted_max: u64,
     /// The keys, by descending count.
     pub keys: Vec<KeyCount>,
 }
 
-/// The events of one key. Their true number is between `count` and `count + missed_max`, give or
+/// The events of one key in one rule. Their true number is between `count` and `count + missed_max`, give or
 /// take `sampling_error`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyCount {
     /// The limit's key template, filled in.
     pub key: Vec<u8>,
+    /// The same with a mask for each value that may be a secret, if it has one.
+    pub masked: Option<Vec<u8>>,
     /// The limit or override that decided, as in [`crate::Verdict::limit_name`].
     pub rule: String,
     /// The hash under which the history of denials keeps the key in that rule.
@@ -79,6 +81,17 @@ impl Top {
         }
     }
 
+    /// Replaces each key with its [masked](KeyCount::masked) form.
+    pub fn mask_keys(&mut self) {
+        for LimitTop { checks, denials, units, .. } in self.limits.values_mut() {
+            for row in [checks, denials, units].into_iter().flat_map(|it| &mut it.keys) {
+                if let Some(masked) = row.masked.take() {
+                    row.key = masked;
+                }
+            }
+        }
+    }
+
     /// Keeps the first `keys` of each ranking.
     pub fn truncate(&mut self, keys: usize) {
         for limit in self.limits.values_mut() {
@@ -93,10 +106,9 @@ impl KeyRanking {
     /// Adds the ranking of other events. A key that only one side lists may have had that side's
     /// `unlisted_max` on the other.
     pub(super) fn add(&mut self, other: Self) {
-        let mut others: HashMap<_, _> =
-            other.keys.into_iter().map(|it| (it.key.clone(), it)).collect();
+        let mut others: HashMap<_, _> = other.keys.into_iter().map(|it| (it.to_id(), it)).collect();
         for own in &mut self.keys {
-            match others.remove(&own.key) {
+            match others.remove(&own.to_id()) {
                 Some(same) => own.add(same),
                 None => own.missed_max = own.missed_max.saturating_add(other.unlisted_max),
             }
@@ -105,7 +117,9 @@ impl KeyRanking {
             missed_max: new.missed_max.saturating_add(self.unlisted_max),
             ..new
         }));
-        self.keys.compact_sort_by(|a, b| b.count.cmp(&a.count).then_with(|| a.key.cmp(&b.key)));
+        self.keys.compact_sort_by(|a, b| {
+            b.count.cmp(&a.count).then_with(|| (&a.key, &a.rule).cmp(&(&b.key, &b.rule)))
+        });
         self.total = self.total.saturating_add(other.total);
         self.unlisted_max = self.unlisted_max.saturating_add(other.unlisted_max);
     }
@@ -118,11 +132,16 @@ impl KeyRanking {
 }
 
 impl KeyCount {
+    fn to_id(&self) -> (Vec<u8>, String) {
+        (self.key.clone(), self.rule.clone())
+    }
+
     fn add(&mut self, other: Self) {
         if other.count > self.count {
-            (self.rule, self.reason) = (other.rule, other.reason);
+            self.reason = other.reason;
             self.denial_hash = other.denial_hash;
         }
+        self.masked = self.masked.take().or(other.masked);
         self.count = self.count.saturating_add(other.count);
         self.missed_max = self.missed_max.saturating_add(other.missed_max);
         // The samples are independent, so their variances add up.

@@ -5,9 +5,10 @@
 //! smallest entry only when that cell has grown beyond it. A flood of distinct keys thus raises all
 //! cells evenly, and displaces no frequent key.
 
+use super::Labels;
 use super::ranking::{KeyCount, KeyRanking, root};
 use crate::model::Reason;
-use crate::plan::Names;
+use crate::plan::KeyText;
 
 const ENTRIES_MAX: usize = 64;
 /// A flood of `n` distinct keys raises each cell to about `n / CELLS`.
@@ -36,7 +37,7 @@ pub(super) struct Summary {
 #[derive(Debug)]
 struct Entry {
     hash: u128,
-    key: Box<[u8]>,
+    key: KeyText<'static>,
     denial_hash: Option<u64>,
     /// The amounts since the key got this entry.
     count: u64,
@@ -52,9 +53,9 @@ struct Entry {
 
 /// A key that stands for `weight` events.
 pub(super) struct Occurrence<'k> {
-    /// A keyed hash, so that callers cannot choose their cell.
+    /// A keyed hash of the key and the rule, so that callers cannot choose their cell.
     pub(super) hash: u128,
-    pub(super) key: &'k [u8],
+    pub(super) key: &'k KeyText<'k>,
     pub(super) denial_hash: Option<u64>,
     pub(super) weight: u64,
     /// What each of the events adds to the count.
@@ -106,15 +107,16 @@ impl Summary {
         self.cells = Vec::new();
     }
 
-    /// Returns an unsorted ranking. It lists no keys without the `names` of their rules.
-    pub(super) fn to_ranking(&self, names: Option<&Names>) -> KeyRanking {
-        let Some(names) = names else {
+    /// Returns an unsorted ranking. It lists no keys without `labels`.
+    pub(super) fn to_ranking(&self, labels: Option<Labels<'_>>) -> KeyRanking {
+        let Some(Labels { names, digester }) = labels else {
             return KeyRanking { total: self.total, unlisted_max: self.total, keys: Vec::new() };
         };
         // A key that the samples missed looks exact. So each has the variance of one more sample.
         let unseen = variance_of(self.weight_max, self.size_max);
         let count_of = |entry: &Entry| KeyCount {
-            key: entry.key.to_vec(),
+            key: entry.key.bytes.to_vec(),
+            masked: entry.key.masked(digester),
             denial_hash: entry.denial_hash,
             rule: entry.name_at.map_or("", |at| names.get(at)).to_owned(),
             reason: entry.reason,
@@ -133,7 +135,7 @@ impl Summary {
 impl Entry {
     fn new(occurrence: &Occurrence<'_>, missed_max: u64) -> Self {
         let Occurrence { hash, key, denial_hash, name_at, reason, .. } = *occurrence;
-        let key = key.into();
+        let key = key.as_borrowed().into_owned();
         let mut entry = Self {
             hash,
             key,
@@ -150,10 +152,9 @@ impl Entry {
     }
 
     fn add(&mut self, occurrence: &Occurrence<'_>) {
-        let Occurrence { weight, size, name_at, reason, .. } = *occurrence;
+        let Occurrence { weight, size, reason, .. } = *occurrence;
         self.count = self.count.saturating_add(occurrence.amount());
         self.variance = self.variance.saturating_add(variance_of(weight, size));
-        self.name_at = name_at;
         self.denial_hash = occurrence.denial_hash;
         if self.lead == 0 {
             self.reason = reason;
@@ -182,13 +183,19 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::plan::{Digester, Names};
+
+    fn ranking_of(summary: &Summary) -> KeyRanking {
+        let digester = &Digester::new(&[7; 16]);
+        summary.to_ranking(Some(Labels { names: &Names::default(), digester }))
+    }
 
     /// Keys that differ by 64 share a cell.
     fn add(summary: &mut Summary, key: u16, weight: u64, reason: Reason) {
         let (hash, key) = (u128::from(key) * 64, &key.to_le_bytes());
         summary.add(&Occurrence {
             hash,
-            key,
+            key: &KeyText::public(key),
             denial_hash: None,
             weight,
             size: 1,
@@ -216,7 +223,7 @@ mod tests {
                     *truth.entry(key).or_default() += weight;
                 }
                 prop_assert!(summary.entries.len() <= ENTRIES_MAX);
-                sum.add(summary.to_ranking(Some(&Names::default())));
+                sum.add(ranking_of(&summary));
                 sum.truncate(kept);
             }
             prop_assert_eq!(sum.total, truth.values().sum::<u64>());
@@ -233,7 +240,7 @@ mod tests {
     #[test]
     fn a_key_that_the_samples_missed_is_not_exact() {
         let mut summary = Summary::default();
-        let error = |it: &Summary| it.to_ranking(Some(&Names::default())).keys[0].sampling_error;
+        let error = |it: &Summary| ranking_of(it).keys[0].sampling_error;
         add(&mut summary, 1, 1, Reason::Ok);
         assert_eq!(error(&summary), 0);
         add(&mut summary, 2, 32, Reason::Ok);
@@ -243,7 +250,7 @@ mod tests {
     #[test]
     fn a_sampled_list_does_not_claim_to_have_all_keys() {
         let mut summary = Summary::default();
-        let unlisted = |it: &Summary| it.to_ranking(Some(&Names::default())).unlisted_max;
+        let unlisted = |it: &Summary| ranking_of(it).unlisted_max;
         add(&mut summary, 1, 1, Reason::Limit);
         assert_eq!(unlisted(&summary), 0);
         add(&mut summary, 1, 256, Reason::Limit);
@@ -256,6 +263,6 @@ mod tests {
         for reason in [Reason::Share, Reason::Limit, Reason::Limit, Reason::Limit, Reason::Share] {
             add(&mut summary, 1, 1, reason);
         }
-        assert_eq!(summary.to_ranking(Some(&Names::default())).keys[0].reason, Reason::Limit);
+        assert_eq!(ranking_of(&summary).keys[0].reason, Reason::Limit);
     }
 }

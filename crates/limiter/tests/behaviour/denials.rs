@@ -356,7 +356,7 @@ fn a_listed_key_is_found_whatever_its_text_and_says_if_other_limits_were_not_sea
     let top = limiter.top(START, 5, 1);
     for (limit, row, missing) in [
         ("joined", "joined {key}:{endpoint} limit 1", &["key"][..]),
-        ("closed", "closed {org}:{key} deny 1", &["key", "org"]),
+        ("closed", "closed {org}:{key} deny 1", &["key"]),
         ("plain", "plain {key} limit 1", &[]),
     ] {
         let key = &top.limits[limit].denials.keys[0];

@@ -114,7 +114,7 @@ fn long_keys_are_reset_banned_and_overridden() {
     let named = limiter.overridden(START).remove(0).key;
     assert!(named.starts_with(b"ttt") && named.len() < OPERATION_KEY_BYTES_MAX);
     let [banned] = &limiter.bans(START)[..] else { panic!("one ban") };
-    assert_eq!(banned.subject, Subject::Key(named));
+    assert_eq!(banned.subject, Subject::Key(limiter.mask_if(true, &named).into()));
 
     // A peer recognises the caller by the abbreviated key.
     let peer = per_key(bucket(1, 1, HOUR));

@@ -193,6 +193,38 @@ fn a_stored_ban_matches_both_forms() {
 }
 
 #[test]
+fn a_masked_ban_with_any_scheme_stops_the_bare_key_and_ends_by_either() {
+    let bare = "0123456789abcdef";
+    for whole in ["Bearer", "Token", "bearer"].map(|scheme| format!("{scheme} {bare}")) {
+        for unbanned in [&whole, bare] {
+            let limiter = start(plan());
+            limiter.operate(START, &Operation::Ban { subject: key(&whole), for_ns: None }).unwrap();
+            assert_eq!(served(&limiter, [bare, &whole]), [0, 0]);
+            limiter.operate(START, &Operation::Unban { subject: key(unbanned) }).unwrap();
+            assert_eq!(served(&limiter, [bare]), [3], "{whole} by {unbanned}");
+        }
+    }
+}
+
+/// Two nodes may ban a key at once, and release 0.9.0 stores it whole.
+#[test]
+fn a_key_that_is_banned_whole_and_masked_is_listed_masked_and_one_command_reaches_both() {
+    let long = "0123456789abcdef";
+    let limiter = start(plan());
+    limiter.operate(START, &Operation::Ban { subject: key(long), for_ns: None }).unwrap();
+    let (mut stored, _) = limiter.commands_since(START, 0, 1);
+    let mask = Subject::Key(limiter.mask_if(true, long.as_bytes()).into());
+    assert_eq!(stored[0].target, CommandTarget::Ban(mask.clone()));
+    stored[0].target = CommandTarget::Ban(key(long));
+    limiter.merge_commands(START, stored);
+    assert!(limiter.bans(START).iter().all(|it| it.subject == mask));
+
+    limiter.operate(START, &Operation::Ban { subject: mask, for_ns: Some(SECOND) }).unwrap();
+    assert_eq!(passes(&limiter, START, long, 1), 0);
+    assert_eq!(passes(&limiter, START + SECOND, long, 1), 1);
+}
+
+#[test]
 fn the_longer_ban_of_a_key_applies_until_an_unban_ends_both() {
     let limiter = start(plan());
     for (text, for_ns) in [("Bearer ann", None), ("ann", Some(SECOND))] {

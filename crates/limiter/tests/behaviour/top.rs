@@ -1,6 +1,6 @@
 //! The heavy hitters: who has the most checks and denials, and how exact the counts are.
 
-use limiter::internals::{KeyRanking, Top};
+use limiter::internals::{KeyRanking, MASK_BYTES, Top};
 use limiter::{
     Limit, Limiter, Missing, Op, Operation, Override, Plan, Quota, Reason, Request, ReserveOptions,
     Selector, StoreConfig, Subject, Unmatched,
@@ -143,12 +143,65 @@ fn checks_that_are_decided_together_keep_their_own_keys() {
 
 #[test]
 fn a_long_key_is_abbreviated_and_stays_distinct() {
-    let limiter = watched(vec![five_per_hour("l")]);
+    let limiter = watched(vec![five_per_hour("l"), five_per_hour("paths").with_key("{endpoint}")]);
     for last in ["a", "b"] {
-        check(&limiter, START, &format!("{}{last}", "x".repeat(5_000)));
+        let long = format!("{}{last}", "x".repeat(5_000));
+        submit(&limiter, START, &Request::check(long.as_bytes(), long.as_bytes()));
     }
-    let keys = &limiter.top(START, 5, 64).limits["l"].checks.keys;
-    assert_eq!(keys.iter().map(|it| it.key.len()).collect::<Vec<_>>(), [99, 99]);
+    let top = limiter.top(START, 5, 64);
+    let lengths = |name| Vec::from_iter(top.limits[name].checks.keys.iter().map(|it| it.key.len()));
+    assert_eq!(lengths("paths"), [99, 99]);
+    assert_eq!(lengths("l"), [MASK_BYTES; 2]);
+}
+
+/// A key once had one row, under the rule that had decided last.
+#[test]
+fn a_key_has_a_row_for_each_rule_over_minutes_and_nodes() {
+    let overrides = [over(at("/search"), Quota::Deny), over(at("/health"), Quota::Unlimited)];
+    let mut top = Top::default();
+    for endpoints in [["/search", "/health"], ["/health", "/search"]] {
+        let limiter = watched(vec![five_per_hour("l").with_overrides(overrides.clone())]);
+        for (now_ns, endpoint) in [START, START + MINUTE].into_iter().zip(endpoints) {
+            limiter.sweep(now_ns, 0);
+            passes(&limiter, now_ns, "alice", 15);
+            submit(&limiter, now_ns, &Request::check(endpoint.as_bytes(), b"alice"));
+        }
+        top.add(limiter.top(START + MINUTE, 5, 64));
+    }
+    let rows = |it: &KeyRanking| {
+        Vec::from_iter(it.keys.iter().map(|it| format!("{} {}", it.rule, it.count)))
+    };
+    assert_eq!(rows(&top.limits["l"].denials), ["l 50", "l/~1 2"]);
+    assert_eq!(rows(&top.limits["l"].checks), ["l 60", "l/~1 2", "l/~2 2"]);
+}
+
+#[test]
+fn each_long_value_that_is_no_address_or_place_has_a_mask() {
+    let limiter = watched(vec![
+        five_per_hour("key"),
+        five_per_hour("joined").with_key("{host} {tenant}:{key} {endpoint}"),
+        five_per_hour("path").with_key("{route} {hook}").with_selector(at("/long/enough/{hook}")),
+    ]);
+    let mask = |it: &str| String::from_utf8(limiter.mask_if(true, it.as_bytes()).into()).unwrap();
+    let (key, tenant, hook) = ("sixteen-bytes-ab", "ann@shop.example.com", "0123456789abcdef0");
+    let endpoint = format!("/long/enough/{hook}");
+    let request = Request::check(endpoint.as_bytes(), key.as_bytes())
+        .with_attribute(b"tenant", tenant.as_bytes())
+        .with_attribute(b"host", b"www.shop.example.com");
+    submit(&limiter, START, &request);
+    let plain = ["2001:db8:1234:5678::/64", "[2001:db8::1]:4430", "fifteen-bytes-a"];
+    for key in plain {
+        check(&limiter, START, key);
+    }
+
+    let mut top = limiter.top(START, 5, 64);
+    assert!(counts(&top.limits["key"].checks).contains(&(key, 1)));
+    top.mask_keys();
+    let keys = |name| Vec::from_iter(counts(&top.limits[name].checks).into_iter().map(|it| it.0));
+    assert_eq!(keys("key"), [plain[0], plain[1], plain[2], &mask(key)]);
+    let joined = format!("www.shop.example.com {}:{} {endpoint}", mask(tenant), mask(key));
+    assert_eq!(keys("joined"), [joined]);
+    assert_eq!(keys("path"), [format!("/long/enough/{{hook}} {}", mask(hook))]);
 }
 
 #[test]

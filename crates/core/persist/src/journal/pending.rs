@@ -5,7 +5,7 @@ use limiter::internals::{
     LedgerReader, OperatorCommand, ReservationRecord, SavedBucket, SavedHistory,
 };
 use wire::history::write_history;
-use wire::peer::{write_commands, write_reservations};
+use wire::peer::{write_reservations, write_saved_commands};
 use wire::saved::write_saved;
 
 use super::frame::{FrameContent, FrameHead, UsageIdentity};
@@ -68,7 +68,10 @@ impl JournalBuffer {
         clocks: HostClocks,
         commands: &[OperatorCommand],
     ) {
-        self.add_list((input, clocks), FrameContent::Commands, commands, write_commands);
+        let digest_key = input.limiter.digest_key();
+        let write =
+            |out: &mut Vec<u8>, commands: &[_]| write_saved_commands(out, commands, digest_key);
+        self.add_list((input, clocks), FrameContent::Commands, commands, write);
     }
 
     pub(super) fn add_reservations(

@@ -14,7 +14,7 @@ use super::frame::{
 };
 use super::writer::{JournalWriter, track};
 use crate::clocks::HostClocks;
-use crate::lists::{read_commands, read_reservations};
+use crate::lists::{read_commands, read_foreign_commands, read_reservations};
 
 /// Operators filter their logs by this released name.
 const LOG_TARGET: &str = "rlnode::storage::recovery";
@@ -158,9 +158,8 @@ impl JournalIndex {
             }
         }
         for place in foreign.iter().rev().filter(|it| has_former_bans(it, identity)) {
-            let commands = self.decode(place, |bytes| read_commands(bytes, age_ns(place)));
-            let kept = commands.into_iter().flatten().filter(|it| it.target.outlasts_secret());
-            limiter.merge_commands(now_ns, kept.collect());
+            let bans = self.decode(place, |bytes| read_foreign_commands(bytes, age_ns(place)));
+            limiter.merge_commands(now_ns, bans.unwrap_or_default());
         }
         let mut counts = LoadCounts::default();
         let has_rebooted = clocks.within_boot_since(newest.clocks).is_none();
@@ -226,8 +225,7 @@ impl JournalIndex {
             tracing::info!(
                 target: LOG_TARGET,
                 "this member has another secret than it had as a standalone node, so of that time \
-                 it loads from `{}` only the bans of networks and of keys that are neither masked \
-                 nor shortened",
+                 it loads from `{}` only the bans",
                 self.folder.path().display()
             );
         }

@@ -4,7 +4,7 @@ use limiter::internals::SavedBucket;
 use wire::saved::read_saved;
 
 use super::frame::{FrameContent, FrameHead, frames};
-use crate::lists::read_commands;
+use crate::lists::{read_commands, read_foreign_commands};
 
 /// What the files of a journal say of the standalone node that has written last.
 #[derive(Clone, Copy, Default)]
@@ -42,8 +42,10 @@ fn depends_on_secret(frame: &[u8]) -> bool {
         FrameContent::Buckets => {
             read_saved(payload).is_some_and(|all| all.iter().any(SavedBucket::has_usage))
         }
-        FrameContent::Commands => read_commands(payload, 0)
-            .is_some_and(|all| all.iter().any(|it| !it.target.outlasts_secret())),
+        FrameContent::Commands => {
+            let kept = read_foreign_commands(payload, 0);
+            read_commands(payload, 0).zip(kept).is_some_and(|(all, kept)| kept.len() < all.len())
+        }
         _ => false,
     }
 }

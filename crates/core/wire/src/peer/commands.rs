@@ -3,11 +3,12 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use limiter::internals::{
-    CommandEffect, CommandTarget, KeyParameters, OPERATION_KEY_BYTES_MAX, OPERATION_NS_MAX,
-    OperatorCommand, unknown_variant,
+    CommandEffect, CommandTarget, DigestKey, KeyParameters, OPERATION_KEY_BYTES_MAX,
+    OPERATION_NS_MAX, OperatorCommand, unknown_variant,
 };
 use limiter::{Network, Subject};
 
+use super::PEER_HEADER_BYTES;
 use super::error::PayloadError;
 use super::frame::{FrameType, PeerFrameWriter, ensure_consumed};
 use crate::cursor::ByteReader;
@@ -19,6 +20,9 @@ const ENTRY_BYTES_MAX: usize = OPERATION_KEY_BYTES_MAX + 96;
 const BAN_KEY: u8 = 1;
 const BAN_NETWORK: u8 = 2;
 const OVERRIDE: u8 = 3;
+/// Only a saved list has this entry, as its first.
+const DIGEST_KEY: u8 = 4;
+const DIGEST_KEY_ENTRY_BYTES: u16 = 2 + 1 + 16;
 
 const ENDED: u8 = 0;
 const ACTIVE: u8 = 1;
@@ -32,13 +36,45 @@ const COUNT: u8 = 3;
 ///
 /// Keys must not exceed [`OPERATION_KEY_BYTES_MAX`] bytes. The limiter abbreviates longer keys.
 pub fn write_commands(out: &mut Vec<u8>, commands: &[OperatorCommand]) -> usize {
+    write(out, commands, None)
+}
+
+/// Like [`write_commands`], for the storage or a new process. If a ban has only a digest of its key,
+/// the frame also has `digest_key`, with which a reader that has another secret can apply it.
+pub fn write_saved_commands(
+    out: &mut Vec<u8>,
+    commands: &[OperatorCommand],
+    digest_key: DigestKey,
+) -> usize {
+    let is_needed = commands.iter().any(|it| it.target.needs_digest_key());
+    write(out, commands, is_needed.then_some(digest_key))
+}
+
+/// Returns the key that [`write_saved_commands`] has put in `frame`, if any.
+pub fn read_digest_key(frame: &[u8]) -> Option<DigestKey> {
+    let mut cursor = ByteReader::new(frame.get(PEER_HEADER_BYTES..)?);
+    let _count = cursor.u16()?;
+    let mut entry = cursor.sized()?;
+    if entry.u8()? != DIGEST_KEY {
+        return None;
+    }
+    entry.bytes(size_of::<DigestKey>())?.try_into().ok()
+}
+
+fn write(out: &mut Vec<u8>, commands: &[OperatorCommand], digest_key: Option<DigestKey>) -> usize {
     let mut frame = PeerFrameWriter::new(out, FrameType::Commands);
     let count_at = frame.out().len();
     frame.out().extend_from_slice(&[0, 0]);
-    let mut written: u16 = 0;
+    let mut entries: u16 = 0;
+    if let Some(digest_key) = digest_key {
+        frame.out().extend_from_slice(&DIGEST_KEY_ENTRY_BYTES.to_le_bytes());
+        frame.out().push(DIGEST_KEY);
+        frame.out().extend_from_slice(&digest_key);
+        entries += 1;
+    }
     for command in commands {
         // The entry's length prefix takes two more bytes.
-        if frame.remaining() < ENTRY_BYTES_MAX + 2 || written == u16::MAX {
+        if frame.remaining() < ENTRY_BYTES_MAX + 2 || entries == u16::MAX {
             break;
         }
         let start = frame.out().len();
@@ -47,11 +83,11 @@ pub fn write_commands(out: &mut Vec<u8>, commands: &[OperatorCommand]) -> usize 
         let length =
             u16::try_from(frame.out().len() - start).expect("the limiter abbreviates long keys");
         frame.out()[start..][..2].copy_from_slice(&length.to_le_bytes());
-        written += 1;
+        entries += 1;
     }
-    frame.out()[count_at..][..2].copy_from_slice(&written.to_le_bytes());
+    frame.out()[count_at..][..2].copy_from_slice(&entries.to_le_bytes());
     frame.finish();
-    usize::from(written)
+    usize::from(entries) - usize::from(digest_key.is_some())
 }
 
 #[deny(clippy::wildcard_enum_match_arm)]

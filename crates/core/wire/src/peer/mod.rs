@@ -29,7 +29,7 @@ mod sizes;
 mod timed;
 
 pub use batch::{BatchFrame, BatchWriter, Deltas};
-pub use commands::write_commands;
+pub use commands::{read_digest_key, write_commands, write_saved_commands};
 pub use control::{
     Cursor, Done, Hello, HelloAnswer, HelloOrigin, LimitParameters, RefusalReason, RefusedFrame,
     write_answer, write_done, write_hello, write_refused,

@@ -7,6 +7,7 @@ mod faults;
 mod other_codec;
 mod properties;
 mod reservations;
+mod saved_commands;
 mod vectors;
 
 use limiter::internals::{BucketId, Delta, SnapshotEntry, When};

@@ -240,7 +240,7 @@ fn of_lists(policy: &Policy<'_>) -> Vec<String> {
     let lists = policy.plan.lists();
     let of_list = |(name, list): (&str, Vec<Subject>)| {
         let fault = list.iter().find_map(|subject| match subject {
-            Subject::Key(key) if source.is_secret() && key.starts_with(b"masked-") => Some(MASK),
+            Subject::Key(key) if limiter::internals::is_mask(key) => Some(MASK),
             Subject::Key(_) if is_public && name == "allow" => Some(PUBLIC),
             Subject::Key(key) => of_text(policy, Selector::KEY, &String::from_utf8_lossy(key)),
             Subject::Network(_) => None,

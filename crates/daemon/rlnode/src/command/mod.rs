@@ -57,6 +57,7 @@ mod watch;
 pub(crate) mod why;
 mod why_curl;
 mod why_denials_text;
+mod why_masks;
 mod why_request_text;
 mod why_text;
 

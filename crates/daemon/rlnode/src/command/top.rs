@@ -35,9 +35,12 @@ pub(crate) struct TopArgs {
     /// Show only this limit
     #[arg(long, value_name = "NAME")]
     limit: Option<String>,
-    /// Show only this key, as the lists write it; `rlnode why --key` finds its denials of a week
+    /// Show only this key, whole or as the lists write it; `rlnode why --key` finds its denials of a week
     #[arg(long, conflicts_with_all = ["count", "json"])]
     key: Option<String>,
+    /// Show long keys whole instead of their masks; cookies and `Authorization` stay masked
+    #[arg(long)]
+    show_keys: bool,
     /// What makes a key one of the busiest
     #[arg(long, value_enum, default_value_t = Measure::Checks)]
     by: Measure,
@@ -78,10 +81,16 @@ impl TopArgs {
         if self.by == Measure::Units {
             path.push_str("&by=units");
         }
+        // `--key` may name a key that the lists mask.
+        if self.show_keys || self.key.is_some() {
+            path.push_str("&show_keys=true");
+        }
         let fetch = || self.target.operator()?.get(&path, FLEET_TIMEOUT);
         let presentation = Presentation { is_json: self.json, is_watching: self.watch };
-        let shown =
-            self.key.as_deref().map_or(ShownKeys::First(self.count.into()), ShownKeys::Only);
+        let shown = match &self.key {
+            Some(key) => ShownKeys::Only { key, is_whole: self.show_keys },
+            None => ShownKeys::First(self.count.into()),
+        };
         presentation.show(output, fetch, |top| (true, format_top(top, shown)))
     }
 }
@@ -90,7 +99,7 @@ impl TopArgs {
 #[derive(Clone, Copy)]
 enum ShownKeys<'k> {
     First(usize),
-    Only(&'k str),
+    Only { key: &'k str, is_whole: bool },
 }
 
 impl ShownKeys<'_> {
@@ -104,32 +113,39 @@ impl ShownKeys<'_> {
                 let most = counts.fold(ranking.unlisted_max, u64::max);
                 (keys, (most > 0).then(|| format!("any other key has at most {most}")))
             }
-            Self::Only(key) => {
-                let found = ranking.keys.iter().find(|it| key_text(it) == key);
-                let note = found.is_none().then(|| match ranking.unlisted_max {
+            Self::Only { key, is_whole } => {
+                let mut found = ranking.keys.clone();
+                found.retain(|it| key_text(it) == key || it.masked.as_deref() == Some(key));
+                for row in found.iter_mut().filter(|it| !is_whole && it.masked.is_some()) {
+                    row.key = row.masked.take();
+                }
+                let note = found.is_empty().then(|| match ranking.unlisted_max {
                     0 => format!("this key has no {things} in these minutes"),
                     most => format!("this key is not listed, so it has at most {most} {things}"),
                 });
-                (found.into_iter().cloned().collect(), note)
+                (found, note)
             }
         }
     }
 }
 
-/// Sums up the made-up callers of `rlnode bench` in one row, so that they crowd out no real ones.
+/// Sums up the made-up callers of `rlnode bench` in one row per rule, so that they crowd out no real ones.
 /// They stay visible, because anyone can send such a key.
 fn with_bench_folded(keys: &[KeyCountJson]) -> Vec<KeyCountJson> {
     let is_made_up = |key: &str| key.contains("rlnode-bench-") || key.starts_with("3fff:");
-    let (bench, mut rows): (Vec<_>, Vec<_>) =
+    let (mut bench, mut rows): (Vec<_>, Vec<_>) =
         keys.iter().cloned().partition(|it| it.key.as_deref().is_some_and(is_made_up));
-    let name = format!("({} keys of rlnode bench)", bench.len());
-    rows.extend(bench.into_iter().reduce(|sum, it| KeyCountJson {
-        key: Some(name.clone()),
-        count: sum.count.saturating_add(it.count),
-        missed_max: sum.missed_max.saturating_add(it.missed_max),
-        sampling_error: sum.sampling_error.saturating_add(it.sampling_error),
-        ..sum
-    }));
+    bench.compact_sort_by(|a, b| a.limit_name.cmp(&b.limit_name));
+    for of_rule in bench.chunk_by(|a, b| a.limit_name == b.limit_name) {
+        let name = format!("({} keys of rlnode bench)", of_rule.len());
+        rows.extend(of_rule.iter().cloned().reduce(|sum, it| KeyCountJson {
+            key: Some(name.clone()),
+            count: sum.count.saturating_add(it.count),
+            missed_max: sum.missed_max.saturating_add(it.missed_max),
+            sampling_error: sum.sampling_error.saturating_add(it.sampling_error),
+            ..sum
+        }));
+    }
     rows.compact_sort_by_key(|it| Reverse(it.count));
     rows
 }
@@ -176,7 +192,7 @@ fn format_top(top: &TopJson, shown: ShownKeys<'_>) -> String {
     if !top.limits.is_empty() {
         text.push_str("\nCounts are estimated under load, so `true count` can be a range.\n");
     }
-    if matches!(shown, ShownKeys::Only(_)) {
+    if matches!(shown, ShownKeys::Only { .. }) {
         text.push_str("`rlnode why --key KEY` finds a key's denials of the last week.\n");
     }
     let rows: Vec<_> =
@@ -237,6 +253,7 @@ mod tests {
         let row = |key: Option<&str>, count, missed_max, sampling_error| KeyCountJson {
             key: key.map(str::to_owned),
             key_b64: key.is_none().then(|| "/wA=".to_owned()),
+            masked: None,
             limit_name: "api/pro".into(),
             id: None,
             reason: "limit".into(),

@@ -25,6 +25,7 @@ use super::hints::Hints;
 use super::http_client::{FLEET_TIMEOUT, Operator, READ_TIMEOUT, TargetArgs, percent_encoded};
 use super::why_curl::CurlArgs;
 use super::why_denials_text::format_history;
+use super::why_masks::GivenMasks;
 use super::why_text::{format_ban_and_overrides, format_decision, format_why};
 use super::{Console, load_config};
 use crate::exit::Exit;
@@ -44,7 +45,7 @@ pub(crate) struct WhyArgs {
     /// URL or path that a caller requests; with a key, the endpoint of a check, such as `POST /login`
     #[arg(value_name = "URL|ENDPOINT")]
     endpoint: Option<String>,
-    /// Key that identifies the caller
+    /// Key that identifies the caller, or its mask from `rlnode top`
     key: Option<String>,
     /// Attribute of the check, or one that the gateway adds, such as plan=pro; may be repeated
     #[arg(long = "attribute", value_name = "NAME=VALUE", value_parser = parse_attribute)]
@@ -64,16 +65,24 @@ pub(crate) struct WhyArgs {
     /// Also show the replication of each bucket, the peers, and all hints
     #[arg(long)]
     verbose: bool,
+    #[arg(skip)]
+    masks: GivenMasks,
 }
 
 impl WhyArgs {
     /// Prints the explanation.
-    pub(crate) fn run(self, output: &mut Console<'_>) -> Exit {
+    pub(crate) fn run(mut self, output: &mut Console<'_>) -> Exit {
+        if self.config.is_none() {
+            let values = self.attributes.iter_mut().map(|(_, value)| value);
+            let arguments = self.endpoint.iter_mut().chain(&mut self.key).chain(values);
+            let arguments = arguments.chain(self.curl.with_keys()).collect();
+            self.masks = GivenMasks::resolve(arguments, &self.target);
+        }
         let text = match &self.endpoint {
             Some(endpoint) => self.explain(endpoint),
             None => self.list_denials(),
         };
-        output.print_result(text.map_err(|error| error.to_string()))
+        output.print_result(text.map(|it| self.masks.restore(it)).map_err(|it| it.to_string()))
     }
 
     fn explain(&self, endpoint: &str) -> Result<String, Box<dyn Error>> {
@@ -108,7 +117,7 @@ impl WhyArgs {
                 format!("{hints}denials of the last week: not shown; {cause}")
             }
         };
-        Ok(format!("{text}\n{history}"))
+        Ok(format!("{}{text}\n{history}", self.masks.note()))
     }
 
     fn explain_by_file(&self, question: &Question, file: &Path) -> Result<String, Box<dyn Error>> {
@@ -124,6 +133,9 @@ impl WhyArgs {
 
     fn search_for(&self, question: Question) -> DenialSearch {
         let Question::Forwarded(request) = question else { return self.search_by_values() };
+        if !self.masks.listed.is_empty() {
+            return DenialSearch { listed: self.masks.listed.clone(), ..DenialSearch::default() };
+        }
         // The example address would rule out the limits for other networks.
         let address = self.curl.ip.map(|it| it.to_string()).unwrap_or_default();
         DenialSearch {
@@ -191,6 +203,7 @@ impl WhyArgs {
                 .cloned()
                 .unwrap_or_default(),
             attributes: self.attributes.iter().cloned().chain(ip).collect(),
+            listed: self.masks.listed.clone(),
             ..DenialSearch::default()
         }
     }

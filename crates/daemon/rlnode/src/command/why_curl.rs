@@ -64,6 +64,11 @@ pub(super) struct CurlArgs {
 }
 
 impl CurlArgs {
+    /// The arguments that can have a key.
+    pub(super) fn with_keys(&mut self) -> impl Iterator<Item = &mut String> {
+        self.header.iter_mut().chain(&mut self.cookie).chain(&mut self.added_key)
+    }
+
     /// Builds the request for `url`. The path stays as it is, as with curl's `--path-as-is`.
     ///
     /// # Errors

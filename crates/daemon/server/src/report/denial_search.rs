@@ -4,26 +4,29 @@
 use std::borrow::Cow;
 use std::fmt;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use compact::SortedMap;
 use limiter::Request;
 use limiter::internals::{
-    ATTRIBUTES_MAX, Denials, Field, KEY_FIELD, ListedKey, NO_KEY, PATH_IGNORES, most_lenient,
-    shared_spelling,
+    ATTRIBUTES_MAX, Denials, Field, KEY_FIELD, ListedKey, MASK_PREFIX, NO_KEY, PATH_IGNORES,
+    TOP_MINUTES_MAX, has_mask, most_lenient, shared_spelling,
 };
 use serde::{Deserialize, Serialize};
 use serving::node::Node;
 use wire::forwarded::{RequestReader, address_key};
 use wire::normal_host;
 
+use super::query::{RankedBy, TopOptions};
+use super::top::TopJson;
 use super::why_request::RequestJson;
 
 const IP: &str = "ip";
 const HOST: &str = "host";
-/// Each takes as long as a limit.
-const LISTED_MAX: usize = 64;
+/// The most rows in [`DenialSearch::listed`]. Each takes as long as a limit.
+pub const LISTED_MAX: usize = 64;
 
 /// Whose denials to find: a caller with these values, or else the one who sends `request`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,6 +58,19 @@ pub struct ListedKeyJson {
 }
 
 impl DenialSearch {
+    /// Replaces a masked key with the whole one, if the fleet's heavy hitters have that.
+    pub(crate) async fn unmask(&mut self, node: &Arc<Node>) {
+        if !self.key.contains(MASK_PREFIX) {
+            return;
+        }
+        let options = TopOptions { minutes: TOP_MINUTES_MAX, limit: None, by: RankedBy::Units };
+        let top = TopJson::of_fleet(node, options, u8::MAX, true).await;
+        if let Some(row) = top.rows().find(|it| it.masked.as_ref() == Some(&self.key)) {
+            self.key = row.key.clone().unwrap_or_default();
+            self.key_b64 = row.key_b64.clone().unwrap_or_default();
+        }
+    }
+
     /// Searches the history of `node` alone.
     pub(super) fn run(&self, node: &Node, now_ns: u64) -> Result<Denials, SearchError> {
         let texts = [&self.key, &self.key_b64, &self.endpoint];
@@ -84,7 +100,7 @@ impl DenialSearch {
             caller.attributes.try_push(attribute).map_err(|_| SearchError::TooManyAttributes)?;
         }
         let listed = self.listed_keys().ok_or(SearchError::Listed)?;
-        if node.limiter().plan().has_mask(&caller) {
+        if has_mask(&caller) {
             if listed.is_empty() {
                 return Err(SearchError::Mask);
             }
@@ -219,7 +235,9 @@ impl fmt::Display for SearchError {
                     "give {LISTED_MAX} rows at most in `listed`, each with an `id` from `/v1/top`"
                 )
             }
-            Self::Mask => f.write_str("a mask cannot be searched for; give the value itself"),
+            Self::Mask => {
+                f.write_str("`rlnode top` has no key for this mask; give the value itself")
+            }
         }
     }
 }

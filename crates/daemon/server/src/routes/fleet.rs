@@ -46,11 +46,18 @@ struct TopQuery {
     minutes: u8,
     count: u8,
     by: RankedBy,
+    show_keys: bool,
 }
 
 impl Default for TopQuery {
     fn default() -> Self {
-        Self { limit: None, minutes: TOP_MINUTES_MAX, count: 10, by: RankedBy::Checks }
+        Self {
+            limit: None,
+            minutes: TOP_MINUTES_MAX,
+            count: 10,
+            by: RankedBy::Checks,
+            show_keys: false,
+        }
     }
 }
 
@@ -61,10 +68,12 @@ async fn top(
     let is_valid = |it: &Query<TopQuery>| {
         (1..=TOP_MINUTES_MAX).contains(&it.minutes) && (1..=TOP_COUNT_MAX).contains(&it.count)
     };
-    let Some(Query(TopQuery { limit, minutes, count, by })) = query.ok().filter(is_valid) else {
+    let Some(Query(TopQuery { limit, minutes, count, by, show_keys })) =
+        query.ok().filter(is_valid)
+    else {
         let message = format!(
             "the query may have `limit` (a name), `minutes` (1 to {TOP_MINUTES_MAX}), `count` \
-             (1 to {TOP_COUNT_MAX}) and `by` (`checks` or `units`), each once"
+             (1 to {TOP_COUNT_MAX}), `by` (`checks` or `units`) and `show_keys` (`true`), each once"
         );
         return refuse_invalid(&node, InvalidHttpRequest::new(message));
     };
@@ -75,7 +84,8 @@ async fn top(
         let detail = "the node has no such limit; name a limit, without its override";
         return ProblemDetails::new(StatusCode::NOT_FOUND, detail).into_response();
     }
-    Json(TopJson::of_fleet(&node, TopOptions { minutes, limit, by }, count).await).into_response()
+    Json(TopJson::of_fleet(&node, TopOptions { minutes, limit, by }, count, show_keys).await)
+        .into_response()
 }
 
 /// Serves the page as one document. The browser runs only the script and the styles that have this

@@ -357,7 +357,7 @@ async fn peek_or_refund(State(node): State<Arc<Node>>, op: Op, request: HttpRequ
         }
         Err(error) => return routes::refuse_invalid(&node, error),
     };
-    if let Err(error) = node.refuse_mask(&check.to_request()) {
+    if let Err(error) = Node::refuse_mask(&check.to_request()) {
         return ProblemDetails::new(status_of(&error), error.to_string()).into_response();
     }
     check.op = op;
@@ -458,13 +458,9 @@ async fn bans(State(node): State<Arc<Node>>) -> Response {
         bans: Vec<Row>,
     }
 
-    // A ban may be older than the file that makes its key a secret.
-    let is_secret = node.limiter().plan().is_secret(KEY_FIELD);
     let row = |ban: Banned| Row {
         subject: match ban.subject {
-            Subject::Key(key) => {
-                SubjectJson::of_key(node.limiter().mask_if(is_secret, &key).into())
-            }
+            Subject::Key(key) => SubjectJson::of_key(key),
             Subject::Network(network) => SubjectJson::Ip(network.to_string()),
             _ => unknown_variant(),
         },

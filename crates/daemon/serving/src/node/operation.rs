@@ -93,7 +93,7 @@ impl Node {
         }
         let caller = caller_of(operation);
         if !matches!(operation, Operation::Ban { .. } | Operation::Unban { .. }) {
-            caller.iter().try_for_each(|request| self.refuse_mask(request))?;
+            caller.iter().try_for_each(|request| Self::refuse_mask(request))?;
         }
         // An entry from before the file had `[request]` must still be able to end.
         if !matches!(operation, Operation::Unban { .. } | Operation::EndOverride { .. }) {
@@ -161,9 +161,10 @@ impl Node {
     }
 
     /// Refuses a command that would silently reach the unused bucket of a mask.
-    pub fn refuse_mask(&self, request: &Request<'_>) -> Result<(), OperationError> {
-        if self.limiter().plan().has_mask(request) {
-            let advice = "only `ban` and `unban` take the mask of a key; give the real value";
+    pub fn refuse_mask(request: &Request<'_>) -> Result<(), OperationError> {
+        if limiter::internals::has_mask(request) {
+            let advice = "only `ban` and `unban` take the mask of a key; give the real value, which \
+                          `rlnode top --show-keys` may list";
             return Err(OperationError::Quota(advice.into()));
         }
         Ok(())

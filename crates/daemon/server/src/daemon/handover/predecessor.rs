@@ -72,8 +72,7 @@ impl Predecessor {
         if !self.has_same_secret(node) {
             tracing::warn!(
                 target: LOG_TARGET,
-                "the secret has changed, so usage and key overrides start afresh, and the bans of \
-                 masked or shortened keys end"
+                "the secret has changed, so usage and key overrides start afresh"
             );
         }
         loop {

@@ -71,7 +71,7 @@ pub struct LimitTopJson {
 pub struct RankingJson {
     /// The events of all keys.
     pub total: u64,
-    /// The most events that a key outside `keys` can have. With sampling, that is an estimate.
+    /// See [`KeyRanking::unlisted_max`].
     pub unlisted_max: u64,
     /// The keys, by descending count.
     pub keys: Vec<KeyCountJson>,
@@ -86,7 +86,10 @@ pub struct KeyCountJson {
     /// Any other key, in base64.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key_b64: Option<String>,
-    /// The limit or override that decided.
+    /// Only with whole keys: the key as it is listed otherwise, if that has a mask.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub masked: Option<String>,
+    /// The limit or override that decided. A key has a row for each.
     pub limit_name: String,
     /// A keyed hash in hexadecimal, by which `/v1/denials` finds the key's denials in that rule.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -102,8 +105,13 @@ pub struct KeyCountJson {
 }
 
 impl TopJson {
-    /// Adds up this node and its peers, and keeps `count` keys per ranking.
-    pub async fn of_fleet(node: &Arc<Node>, options: TopOptions, count: u8) -> Self {
+    /// Adds up this node and its peers, and keeps `count` keys per ranking. Peers send whole keys.
+    pub async fn of_fleet(
+        node: &Arc<Node>,
+        options: TopOptions,
+        count: u8,
+        show_keys: bool,
+    ) -> Self {
         let replies = ask::<Self>(node, &Query::Top(options.clone())).await;
         let (node, member) = (Arc::clone(node), node.member_report().await);
         // Many limits and members take a while, and would block a worker thread's checks.
@@ -119,6 +127,9 @@ impl TopJson {
                 }
             }
             top.truncate(count.into());
+            if !show_keys {
+                top.mask_keys();
+            }
             label_modes(&mut top, &node.limiter().plan());
             let Coverage { lacking, partial } =
                 Coverage::of(&node, member.as_ref(), &parts, options.minutes);
@@ -127,6 +138,15 @@ impl TopJson {
             Self { nodes, lacking, partial, ..Self::from_top(&top, options.by) }
         });
         sum.await.unwrap_or_default()
+    }
+
+    /// The rows of all rankings.
+    pub fn rows(&self) -> impl Iterator<Item = &KeyCountJson> {
+        let rankings = self
+            .limits
+            .iter()
+            .flat_map(|it| [&it.denials, &it.checks].into_iter().chain(&it.units));
+        rankings.flat_map(|it| &it.keys)
     }
 
     /// This node's reply to a peer, with as many keys as fit in it.
@@ -178,6 +198,7 @@ impl RankingJson {
             KeyCountJson {
                 key_b64: key.is_none().then(|| STANDARD.encode(&it.key)),
                 key,
+                masked: it.masked.as_deref().map(|it| String::from_utf8_lossy(it).into_owned()),
                 limit_name: it.rule.clone(),
                 id: it.denial_hash.map(|hash| format!("{hash:016x}")),
                 reason: it.reason.as_str().to_owned(),
@@ -193,6 +214,7 @@ impl RankingJson {
     fn to_ranking(&self) -> KeyRanking {
         let of_key = |it: &KeyCountJson| KeyCount {
             key: it.key_bytes(),
+            masked: it.masked.clone().map(String::into_bytes),
             rule: it.limit_name.clone(),
             denial_hash: it.id.as_ref().and_then(|id| u64::from_str_radix(id, 16).ok()),
             // A later release may know further reasons.
@@ -252,6 +274,7 @@ mod tests {
     fn top_of(limits: usize, key_of: impl Fn(u64) -> Vec<u8>) -> Top {
         let count_of = |count| KeyCount {
             key: key_of(count),
+            masked: (count == 1).then(|| b"masked".into()),
             rule: "l/pro".into(),
             denial_hash: (count == 1).then_some(u64::MAX),
             reason: Reason::Share,
