@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 
 use compact::{CompactSort, SortedMap};
 use config::NetworkLines;
-use limiter::internals::{KEY_FIELD, MatchedBan};
+use limiter::internals::MatchedBan;
 use limiter::{Network, Plan};
 use serde::Serialize;
 
@@ -67,7 +67,7 @@ impl BanCounts {
         self.denied += 1;
         let caller = match ban.network {
             Some(_) => call.address.clone(),
-            None => masks.shown(plan, call, KEY_FIELD).unwrap_or_else(|| call.key.clone()),
+            None => masks.shown_caller(plan, call),
         };
         let first = || Denials { first_unix_ns: call.unix_ns, ..Denials::default() };
         self.callers.get_or_insert_with(first).add(caller, call.unix_ns, pairs);

@@ -4,10 +4,11 @@
 use std::cmp::Reverse;
 
 use compact::{CompactSort, SortedMap};
+use limiter::internals::KEY_FIELD;
 use limiter::{Decision, Plan};
 use serde::Serialize;
 
-use crate::compare::trace::{TraceCall, printable, printable_excerpt};
+use crate::compare::trace::{Masks, TraceCall, printable, printable_excerpt};
 
 /// A crawler's name may stand at the end of a long user agent.
 const EXAMPLE_CHARS_MAX: usize = 256;
@@ -57,18 +58,24 @@ impl EntryCounts {
         plan: &Plan,
         call: &TraceCall,
         decision: &Decision<'_>,
+        masks: &Masks,
     ) {
         for verdict in &decision.details {
             let Some(rule) = self.0.get_mut(verdict.limit_name) else { continue };
             for (field, entries) in &mut rule.fields {
                 let value = call.text(field).unwrap_or_default();
+                // An attribute such as the agent is long, and no secret unless the file says so.
+                let example = || match field.as_str() {
+                    KEY_FIELD => masks.shown_caller(plan, call),
+                    _ => value.to_vec(),
+                };
                 for entry in plan.matched_entries(rule.index, field, value) {
                     let report = entries.entry(entry.to_owned()).or_insert_with(|| EntryReport {
                         field: printable_excerpt(field),
                         entry: printable_excerpt(entry),
                         calls: 0,
                         denied: 0,
-                        example: printable(&String::from_utf8_lossy(value), EXAMPLE_CHARS_MAX),
+                        example: printable(&String::from_utf8_lossy(&example()), EXAMPLE_CHARS_MAX),
                     });
                     report.calls += 1;
                     report.denied += u64::from(!verdict.allowed);

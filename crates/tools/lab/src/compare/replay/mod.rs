@@ -12,7 +12,7 @@ use std::io;
 
 use compact::{SortedMap, SortedSet};
 use config::Config;
-use limiter::internals::{Counts, KEY_FIELD, Rule};
+use limiter::internals::{Counts, Rule};
 use limiter::{Plan, Reason};
 use sim::compare::Series;
 
@@ -169,19 +169,19 @@ pub fn replay(
 /// Who `rule_name` has denied. A forwarded request often has no key, so the values by which the
 /// limit counts stand for its caller.
 fn denied_key(plan: &Plan, rule_name: &str, call: &TraceCall, masks: &Masks) -> Vec<u8> {
-    if call.kind == CallKind::Check {
-        return call.key.clone();
+    let rule = plan.rules().iter().find(|it| it.label() == rule_name);
+    let in_path = rule.map(|it| masks.shown_in_path(plan, call, it)).unwrap_or_default();
+    if call.kind == CallKind::Check && in_path.is_empty() {
+        return masks.shown_caller(plan, call);
     }
-    let limit_name = rule_name.split_once('/').map_or(rule_name, |(limit, _)| limit);
-    let limit = plan.limits().iter().find(|it| it.name() == limit_name);
+    let limit = rule.and_then(|it| plan.limits().get(it.at().limit));
     let names = limit.into_iter().flat_map(|it| it.key().split(['{', '}']).skip(1).step_by(2));
-    let shown = |name: &str| masks.shown(plan, call, name);
+    let shown = |name: &str| match in_path.iter().find(|(it, _)| it == name) {
+        Some((_, value)) => Some(value.clone()),
+        None => masks.shown(plan, call, name),
+    };
     let values: Vec<_> = names.filter_map(shown).collect();
-    if values.is_empty() {
-        shown(KEY_FIELD).unwrap_or_else(|| call.key.clone())
-    } else {
-        values.join(&b' ')
-    }
+    if values.is_empty() { masks.shown_caller(plan, call) } else { values.join(&b' ') }
 }
 
 fn names_endpoint(plan: &Plan, rule: &Rule) -> bool {
@@ -215,7 +215,7 @@ impl Replay {
             self.denied += 1;
             self.unmatched_denied += u64::from(decision.verdict.reason == Reason::Unmatched);
         }
-        self.entries.handle_decision(plan, call, &decision);
+        self.entries.handle_decision(plan, call, &decision, &self.masks);
         let mut by_shadow = false;
         for verdict in decision.details.iter().filter(|verdict| !verdict.allowed) {
             by_shadow |= verdict.shadow;

@@ -93,8 +93,44 @@ fn a_replay_reads_segments_and_counts_the_nodes_own_429() {
                          { name = 'b', rate = '2/h', key = '{ip}', count.status = 429 }]";
     let paths = ["/c/1", "/c/2", "/c/1", "/", "/c/1", "/"];
     let report = run(file, &log_of(&paths.map(|it| json!({"uri": it, "status": 200}))));
-    assert_eq!(denials(&report), [("192.0.2.8", 2), ("192.0.2.8", 1)]);
+    assert_eq!(denials(&report), [("192.0.2.8 1", 2), ("192.0.2.8", 1)]);
     assert_eq!(absences(&report), [""; 0]);
+}
+
+/// A replay once listed the addresses of the denied callers instead.
+#[test]
+fn a_limit_by_a_segment_lists_its_segments() {
+    let limit =
+        "limit = [{ name = 'a', rate = '1/h', endpoint = '/shops/{shop}', key = '{shop}' }]";
+    let calls = |paths: &[&str]| {
+        let call = |(at, uri)| json!({"uri": uri, "ip": format!("192.0.2.{at}")});
+        log_of(&Vec::from_iter(paths.iter().enumerate().map(call)))
+    };
+    let log =
+        calls(&["/shops/north", "/shops/North", "/shops/south", "/shops/%6eorth", "/shops/south"]);
+    assert_eq!(
+        denials(&run(&format!("request.key = 'header:X-Api-Key'\n{limit}"), &log)),
+        [("north", 2), ("south", 1)]
+    );
+    assert_eq!(denials(&run(limit, &calls(&["/shops/north"; 3]))), [("north", 2)]);
+}
+
+#[test]
+fn the_report_has_no_long_key() {
+    let secret = "s3cret-0123456789";
+    let log = log_of(&vec![json!({"key": secret, "uri": format!("/{secret}")}); 12]);
+    let plain = log_of(&vec![json!({"key": secret}); 12]);
+    for request in ["", "request.key = 'gateway'"] {
+        for rest in [
+            "limit = [{ name = 'a', rate = '1/h', match.key = 's3*' }]".to_owned(),
+            format!("ban.keys = '{secret}'\nlimit = [{{ name = 'a', rate = '1/h' }}]"),
+        ] {
+            let report = format!("{:?}", run(&format!("{request}\n{rest}"), &plain));
+            assert!(report.contains("hidden-") && !report.contains(secret), "{report}");
+        }
+    }
+    let by_path = "limit = [{ name = 'a', rate = '1/h', endpoint = '/{hook}', key = '{hook}' }]";
+    assert!(denials(&run(by_path, &log))[0].0.starts_with("hidden-"));
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use std::io;
 
 use compact::{CompactSort, SortedMap};
-use limiter::internals::{KEY_FIELD, Rule};
+use limiter::internals::Rule;
 use limiter::{Plan, Request};
 
 use super::report::CallerReport;
@@ -55,9 +55,10 @@ pub(super) fn describe(
 
 fn key_of(plan: &Plan, rule: &Rule, call: &TraceCall, masks: &Masks) -> String {
     let names = call.attributes().map(|it| it.name.as_str()).chain([IP]);
-    let values: Vec<_> = names.filter_map(|it| Some((it, masks.shown(plan, call, it)?))).collect();
-    let key = masks.shown(plan, call, KEY_FIELD);
-    let mut request = Request::check(&call.endpoint, key.as_ref().unwrap_or(&call.key));
+    let mut values = masks.shown_in_path(plan, call, rule);
+    values.extend(names.filter_map(|it| Some((it.to_owned(), masks.shown(plan, call, it)?))));
+    let key = masks.shown_caller(plan, call);
+    let mut request = Request::check(&call.endpoint, &key);
     let attributes = values.iter().map(|(name, value)| (name.as_bytes(), &value[..]));
     request.attributes.extend(attributes.take(limiter::internals::ATTRIBUTES_MAX));
     printable_excerpt(&String::from_utf8_lossy(&rule.key_text(&request)))

@@ -6,6 +6,7 @@ use std::fmt::Write;
 use std::ops::Range;
 
 use compact::SortedMap;
+use limiter::internals::{KEY_FIELD, may_be_secret};
 
 use super::address::{Choice, is_address};
 use super::fields::{ParsedCall, split_request};
@@ -228,7 +229,7 @@ impl<'o> FileReview<'o> {
             return Some(format!("all lines have the same key, `{NO_KEY}`"));
         }
         let (key, _) = self.keys.iter().find(|(_, count)| is_nearly_all(**count, self.calls))?;
-        Some(if self.options.wanted.has_secret_key() {
+        Some(if self.options.wanted.has_secret_key() || may_be_secret(KEY_FIELD, key) {
             "nearly all lines have the same caller".to_owned()
         } else {
             format!("nearly all lines have the same key, `{}`", shown(key))
