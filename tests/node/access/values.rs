@@ -347,6 +347,22 @@ fn a_file_that_fails_shows_its_values_only_to_an_operator() {
 }
 
 #[test]
+fn an_operator_sees_a_misplaced_token_and_everybody_the_advice() {
+    let node = start();
+    let token = "zqx1live2abc3def4ghi5";
+    let valid = fs::read_to_string(node.fixture().config_path()).expect("the file");
+    let wrong = valid.replacen("rate = \"1000/h\"", &format!("rate = \"{token}\""), 1);
+    fs::write(node.fixture().config_path(), wrong).expect("a file");
+    for words in ["reload", "status", "status --fleet"] {
+        let told = operate(&node, words);
+        assert!(told.contains(&format!("`{token}`")) && !told.contains("***"), "{words}: {told}");
+    }
+    let public = stranger(&node).get("/v1/status").text();
+    assert!(public.contains("`10/min`") && node.log().wait_for("`10/min`", PATIENCE), "{public}");
+    assert_reports_clean(&node);
+}
+
+#[test]
 fn a_peer_with_another_file_shows_its_values_only_to_an_operator() {
     let limits = |own: &str| {
         format!(
@@ -374,4 +390,5 @@ fn a_peer_with_another_file_shows_its_values_only_to_an_operator() {
     });
     nodes.iter().for_each(assert_reports_clean);
     wait_until("the values", PATIENCE, || operate(&nodes[0], "status --fleet").contains("/zqx-b"));
+    assert!(operate(&nodes[0], "status --fleet").contains("198.18.1.1"));
 }

@@ -10,6 +10,7 @@
 //! | [`diff`] | what a new file would change, and whose usage it would lose |
 //! | `explain` | the text of `rlnode explain` |
 //! | [`public`] | errors and warnings without the file's values, for the log and for non-operators |
+//! | `advice` | the program's own words in a message, which `public` need not hide |
 //! | [`opt_outs`] | the settings that switch off a default, for the comparison of hosts |
 //! | `file` | the whole file: its top level, the resulting [`Config`], and what a reload changes |
 //! | `write` | compiled limits as a file again |
@@ -24,6 +25,7 @@
 //! | [`attack_results`], [`wait`], [`csv`], [`date`], [`encoding`] | measured overshoots; the bounds of `max_wait`; rows and cells; dates; text from editors |
 //! | [`display`] | text for people |
 
+mod advice;
 pub mod attack_results;
 pub mod ceiling;
 pub mod csv;

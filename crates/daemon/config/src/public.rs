@@ -6,7 +6,8 @@ use std::collections::HashSet;
 
 use limiter::{Network, Selector, Subject};
 
-use crate::file::{Config, SCHEMAS};
+use crate::advice::{is_own_text, is_setting};
+use crate::file::Config;
 use crate::syntax::error::quoted;
 use crate::table::count::counted_selector;
 
@@ -22,13 +23,13 @@ pub fn error(error: &str) -> String {
     let text = Vec::from_iter(lines).join("\n");
     with_hint(
         &text,
-        hide_quoted(&text, is_own_word),
+        hide_quoted(&text, is_own_text),
         "`rlnode status` shows an operator the values",
     )
 }
 
 /// Returns the warnings of `config`. One that quotes a value of a condition or list keeps only
-/// names in backticks, because its advice repeats that value in another form.
+/// names and the program's own words in backticks, because its advice repeats that value in another form.
 pub fn warnings(config: &Config) -> Vec<String> {
     if config.warnings.is_empty() {
         return Vec::new();
@@ -37,12 +38,15 @@ pub fn warnings(config: &Config) -> Vec<String> {
     let labels: HashSet<_> =
         config.plan.rules().iter().map(limiter::internals::Rule::label).collect();
     let attributes: HashSet<_> = config.plan.attribute_names().collect();
-    let is_name = |it: &str| labels.contains(it) || attributes.contains(it) || is_own_word(it);
+    let is_name = |it: &str| labels.contains(it) || attributes.contains(it);
+    // A value may equal one of our examples.
+    let is_public =
+        |it: &str| is_name(it) || is_setting(it) || (is_own_text(it) && !values.has(it));
     let to_public = |warning: &String| {
-        if hide_quoted(warning, |it| is_name(it) || !values.has(it)) == *warning {
+        if hide_quoted(warning, |it| is_name(it) || is_setting(it) || !values.has(it)) == *warning {
             return warning.clone();
         }
-        with_hint(warning, hide_quoted(warning, is_name), "`rlnode validate` shows the values")
+        with_hint(warning, hide_quoted(warning, is_public), "`rlnode validate` shows the values")
     };
     config.warnings.iter().map(to_public).collect()
 }
@@ -67,13 +71,6 @@ fn hide_quoted(message: &str, is_public: impl Fn(&str) -> bool) -> String {
 
 fn with_hint(original: &str, shown: String, hint: &str) -> String {
     if shown == original { shown } else { format!("{shown} ({hint})") }
-}
-
-/// Whether `text` is a command, or the name or the example of a setting.
-fn is_own_word(text: &str) -> bool {
-    let name = text.trim_matches(['[', ']']);
-    let mut settings = SCHEMAS.iter().flat_map(|schema| schema.examples());
-    text.starts_with("rlnode ") || settings.any(|(it, example)| it == name || example == text)
 }
 
 /// The values that a warning may quote. It gives the position of any other.
@@ -139,6 +136,64 @@ mod tests {
         let want = "f.toml:4:1: unknown name `***` in [[limit]]; did you mean `burst`? (";
         assert!(errors.contains("sesame") && shown.starts_with(want), "{shown}");
         assert!(!shown.contains("sesame") && error(&shown) == shown, "{shown}");
+    }
+
+    /// The error once read "instead of one of `***`, `***`; write it like `***`".
+    #[test]
+    fn an_error_keeps_its_advice() {
+        for (lines, advice) in [
+            ("[[limit]]\nname = 'm'\nrate = '100/zqx'", "`h`, `d`, `w`; write it like `10/2s`"),
+            ("[[limit]]\nname = 'm'\nrate = '9/month'", "`limit = \"1000 per calendar-month\"`"),
+            ("algorithm = 'zqx'", "write `token-bucket` or `leaky-bucket`"),
+            ("ips = 'zqx'", "write `192.0.2.7`, `10.0.0.0/8` or `2001:db8::/32`"),
+        ] {
+            let shown = error(&read(lines).expect_err(lines).to_string());
+            assert!(shown.contains(advice) && !shown.contains("zqx"), "{shown}");
+        }
+    }
+
+    #[test]
+    fn a_wrong_value_of_any_setting_is_all_that_its_error_hides() {
+        let mut hidden_advice = HashSet::new();
+        for schema in crate::file::SCHEMAS {
+            let table = schema.title().strip_prefix("in ").filter(|it| it.starts_with('['));
+            for (name, _) in schema.examples() {
+                for value in ["'zqx'", "'7 zqx'", "['zqx']", "-1", "true"] {
+                    let setting = format!("{name} = {value}");
+                    let lines = match table {
+                        None => setting,
+                        Some("[[limit]]") if name == "rate" => {
+                            format!("[[limit]]\nname = 'm'\n{setting}")
+                        }
+                        Some("[[limit]]") => setting,
+                        Some(table) => format!("{table}\n{setting}"),
+                    };
+                    let Err(errors) = read(&lines) else { continue };
+                    let errors = errors.without_source().to_string();
+                    assert!(!error(&errors).contains("zqx"), "{errors}");
+                    let quotes = errors.split('`').skip(1).step_by(2);
+                    let is_value =
+                        |it: &str| it.contains("zqx") || ["a", "l", "m", "-1"].contains(&it);
+                    let hidden = quotes.filter(|it| !is_value(it) && !is_own_text(it));
+                    hidden_advice.extend(hidden.map(str::to_owned));
+                }
+            }
+        }
+        assert!(hidden_advice.is_empty(), "{hidden_advice:?}");
+    }
+
+    #[test]
+    fn only_the_whole_errors_have_a_token_or_a_key() {
+        for (lines, secret) in [
+            ("algorithm = 'sk1live2abc3def4ghi5'", "sk1live2abc3def4ghi5"),
+            ("keys = ['sesame', 7]", "sesame"),
+        ] {
+            let errors = read(lines).expect_err(lines);
+            assert!(!errors.to_string().contains(secret), "{errors}");
+            let whole = errors.whole().to_string();
+            assert!(whole.contains(secret) && !whole.contains("***"), "{whole}");
+            assert!(!error(&whole).contains(secret), "{whole}");
+        }
     }
 
     #[test]

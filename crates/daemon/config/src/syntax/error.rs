@@ -26,6 +26,7 @@ const EXCERPT_CHARS_MAX: usize = 120;
 const EXCERPT_CHARS_BEFORE: usize = 40;
 /// Bounds an offending value that a message quotes.
 const QUOTED_CHARS_MAX: usize = 64;
+const HIDDEN_TOKEN: &str = "`***`";
 
 /// The errors of one configuration file, which is rejected as a whole.
 ///
@@ -41,26 +42,35 @@ const QUOTED_CHARS_MAX: usize = 64;
 pub struct ConfigErrors {
     file: String,
     errors: Vec<ConfigError>,
+    /// The same with the keys and tokens that `errors` hide.
+    whole: Vec<ConfigError>,
     omitted: usize,
 }
 
 impl ConfigErrors {
     /// One error about the file as a whole.
     pub fn about_file(file: &Path, message: impl Into<String>) -> Self {
-        let error = ConfigError { message: message.into(), at: None, with: None };
-        Self { file: file.display().to_string(), errors: vec![error], omitted: 0 }
+        Self::about_rows(file, vec![message.into()])
     }
 
     /// The errors of a table, which must not be quoted. Each message has its own position.
     pub(crate) fn about_rows(file: &Path, messages: Vec<String>) -> Self {
         let errors =
             messages.into_iter().map(|message| ConfigError { message, at: None, with: None });
-        Self { file: file.display().to_string(), errors: errors.collect(), omitted: 0 }
+        let errors = Vec::from_iter(errors);
+        Self { file: file.display().to_string(), whole: errors.clone(), errors, omitted: 0 }
     }
 
     /// The errors in line order: at least one, at most [`ERRORS_MAX`].
     pub fn errors(&self) -> &[ConfigError] {
         &self.errors
+    }
+
+    /// Returns the errors with their keys and tokens, for an operator. Without this they hide those,
+    /// because the output of a start and of `rlnode validate` reaches logs.
+    #[must_use]
+    pub fn whole(&self) -> Self {
+        Self { errors: self.whole.clone(), ..self.clone() }
     }
 
     /// Returns the errors without the lines of the file. The messages may still quote its values.
@@ -184,7 +194,7 @@ impl<'t> LineIndex<'t> {
         self.starts.partition_point(|start| *start <= offset)
     }
 
-    fn excerpt(&self, span: &SourceSpan) -> Excerpt {
+    fn excerpt(&self, span: &SourceSpan, hide: fn(&str, &str) -> String) -> Excerpt {
         let line = self.line_at(span.start);
         let begin = self.starts[line - 1];
         let rest = &self.text[begin..];
@@ -196,7 +206,7 @@ impl<'t> LineIndex<'t> {
             n if n <= EXCERPT_CHARS_MAX => 0,
             _ => first.saturating_sub(EXCERPT_CHARS_BEFORE),
         };
-        let hidden = hide_keys(&self.text[..begin], source);
+        let hidden = hide(&self.text[..begin], source);
         let shown = hidden.chars().skip(skipped).take(EXCERPT_CHARS_MAX);
         let text: String = shown.map(|c| if c.is_control() { ' ' } else { c }).collect();
         let caret_start = first - skipped;
@@ -225,6 +235,28 @@ struct ConfigProblem {
     message: String,
     at: Option<SourceSpan>,
     with: Option<SourceSpan>,
+}
+
+impl ConfigProblem {
+    /// `hide` gets the text above a line and the line, and returns what the error shows of that.
+    fn to_error(&self, lines: &LineIndex<'_>, hide: fn(&str, &str) -> String) -> ConfigError {
+        ConfigError {
+            message: self.message.clone(),
+            at: self.at.as_ref().map(|span| lines.excerpt(span, hide)),
+            with: self.with.as_ref().map(|span| lines.excerpt(span, hide)),
+        }
+    }
+
+    /// Puts back the offending value, if [`quoted`] has taken it for a token.
+    fn to_whole_error(&self, lines: &LineIndex<'_>) -> ConfigError {
+        let mut error = self.to_error(lines, |_, line| line.to_owned());
+        let written = self.at.clone().and_then(|span| lines.text.get(span)).unwrap_or_default();
+        let value = written.trim_matches(['"', '\'']);
+        if resembles_token(value) {
+            error.message = error.message.replacen(HIDDEN_TOKEN, &quoted_whole(value), 1);
+        }
+        error
+    }
 }
 
 impl Problems {
@@ -269,13 +301,12 @@ impl Problems {
     /// Sorts the problems by position and attaches their source lines.
     pub(crate) fn into_errors(mut self, lines: &LineIndex<'_>, file: &Path) -> ConfigErrors {
         self.found.compact_sort_by_key(|problem| problem.at.as_ref().map(|span| span.start));
-        let errors = self.found.into_iter().map(|problem| ConfigError {
-            message: problem.message,
-            at: problem.at.map(|span| lines.excerpt(&span)),
-            with: problem.with.map(|span| lines.excerpt(&span)),
-        });
-        let file = file.display().to_string();
-        ConfigErrors { file, errors: errors.collect(), omitted: self.omitted }
+        ConfigErrors {
+            file: file.display().to_string(),
+            errors: self.found.iter().map(|it| it.to_error(lines, hide_keys)).collect(),
+            whole: self.found.iter().map(|it| it.to_whole_error(lines)).collect(),
+            omitted: self.omitted,
+        }
     }
 }
 
@@ -307,7 +338,10 @@ impl BoundedWarnings {
 
 /// Puts `value` in backticks for a message, truncated and escaped. A token is hidden.
 pub(crate) fn quoted(value: &str) -> String {
-    let value = if resembles_token(value) { "***" } else { value };
+    if resembles_token(value) { HIDDEN_TOKEN.to_owned() } else { quoted_whole(value) }
+}
+
+fn quoted_whole(value: &str) -> String {
     format!("`{}`", printable(value, QUOTED_CHARS_MAX))
 }
 

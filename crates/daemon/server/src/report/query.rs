@@ -5,6 +5,7 @@ use member::internals::PeerReply;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serving::node::Node;
+use serving::node::access::Audience;
 use serving::node::awaited::NeededValue;
 
 use super::denial_search::DenialSearch;
@@ -12,8 +13,11 @@ use super::denial_search::DenialSearch;
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(tag = "report", rename_all = "snake_case")]
 pub(super) enum Query {
-    /// Asks for the peer's part of the fleet's status.
-    Member,
+    /// Asks for the peer's part of the fleet's status. Only an operator's has the file's values in errors.
+    Member {
+        #[serde(default)]
+        audience: Audience,
+    },
     /// Asks for the settings of the peer's limits, `unless` they have this digest.
     Limits { unless: String },
     /// Asks for the heavy hitters of the peer alone.

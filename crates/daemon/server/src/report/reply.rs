@@ -13,7 +13,9 @@ use super::top::TopJson;
 /// Returns this node's reply to a peer's query. `None` declines it.
 pub(crate) async fn answer(node: &Arc<Node>, body: &[u8]) -> Option<Vec<u8>> {
     match serde_json::from_slice(body).ok()? {
-        Query::Member => Some(to_body(&MemberReply::of(node, node.member_report().await.as_ref()))),
+        Query::Member { audience } => {
+            Some(to_body(&MemberReply::of(node, node.member_report().await.as_ref(), audience)))
+        }
         Query::Limits { unless } => {
             LimitValues::of(node, Some(&unless)).await.as_ref().map(to_body)
         }

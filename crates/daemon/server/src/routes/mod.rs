@@ -158,7 +158,7 @@ async fn reload(State(node): State<Arc<Node>>) -> Response {
             })
             .into_response()
         }
-        Err(error) => ProblemDetails::new(StatusCode::CONFLICT, error.to_string()).into_response(),
+        Err(error) => ProblemDetails::new(StatusCode::CONFLICT, error.whole_text()).into_response(),
     }
 }
 

@@ -208,10 +208,18 @@ impl ReloadError {
         config::public::error(&self.status_text())
     }
 
+    /// The answer to the operator who has asked for the reload. It hides nothing.
+    pub fn whole_text(&self) -> String {
+        match self {
+            Self::Config(errors) => errors.whole().to_string(),
+            other => other.to_string(),
+        }
+    }
+
     /// The message for an operator's status. It shows no line of the file.
     fn status_text(&self) -> String {
         match self {
-            Self::Config(errors) => errors.without_source().to_string(),
+            Self::Config(errors) => errors.whole().without_source().to_string(),
             other => other.to_string(),
         }
     }

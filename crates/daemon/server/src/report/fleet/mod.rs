@@ -121,13 +121,13 @@ pub(super) struct MemberReply {
 }
 
 impl MemberReply {
-    pub(super) fn of(node: &Node, member: Option<&MemberReport>) -> Self {
+    pub(super) fn of(node: &Node, member: Option<&MemberReport>, audience: Audience) -> Self {
         let now_ns = node.clock().now_ns();
         let (problems, notices) = node.findings().into_iter().partition(Finding::is_problem);
         let recent = node.limiter().top(now_ns, TOP_MINUTES_MAX, 0);
         let mut health = Health::of(node, member);
         for error in [&mut health.reload_error, &mut health.restart_error].into_iter().flatten() {
-            *error = config::public::error(error);
+            *error = audience.error(std::mem::take(error));
         }
         Self {
             health,
@@ -146,10 +146,11 @@ impl MemberReply {
 impl FleetJson {
     /// Collects the reports of `node` and its peers.
     pub async fn of(node: &Node, audience: Audience) -> Self {
-        let mut replies = ask::<MemberReply>(node, &Query::Member).await;
+        let mut replies = ask::<MemberReply>(node, &Query::Member { audience }).await;
         let (member, at_ms) = (node.member_report().await, clock::unix_ms());
         let cluster = member.as_ref().map(|it| ClusterStatusJson::new(it, &node.limiter().plan()));
-        replies.push((node.name().to_owned(), Ok(MemberReply::of(node, member.as_ref()))));
+        replies
+            .push((node.name().to_owned(), Ok(MemberReply::of(node, member.as_ref(), audience))));
         let members = list_members(node.name(), cluster.as_ref(), &replies);
         let exact = ExactJson::of(node);
         let values = LimitValues::of_fleet(node, &members, audience).await;
