@@ -58,12 +58,10 @@ impl RunningServer {
             prepared = prepare => prepared.map_err(|error| error.to_string()),
             name = signals.next() => return RestartOutcome::Signal(name),
         };
-        // The operator may have stopped waiting.
+        // The operator may ask for the status at once, or may have stopped waiting.
+        let prepared = prepared.inspect_err(|it| node.restarts().record_failure(it));
         let _ = reply.send(prepared.as_ref().map(Successor::id).map_err(Clone::clone));
-        let Ok(mut successor) = prepared.inspect_err(|it| node.restarts().record_failure(it))
-        else {
-            return RestartOutcome::Failed;
-        };
+        let Ok(mut successor) = prepared else { return RestartOutcome::Failed };
 
         let paused_ns = clock::boot_ns();
         self.listeners.stop.advance(ShutdownPhase::HandingOver);
