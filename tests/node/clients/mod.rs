@@ -19,6 +19,7 @@ mod multi_tenant;
 mod nginx;
 mod outcomes;
 mod page;
+mod page_secrets;
 mod policy;
 mod prometheus;
 mod proxies;

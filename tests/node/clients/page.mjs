@@ -22,9 +22,9 @@ assert.equal(await evaluate("chart.ariaValueNow"), "0");
 
 await enter("token", "not-the-token-of-this-node");
 await shows("#keys-note", /does not accept/);
-assert.doesNotMatch(await text("body"), /onerror|alice|secret-/);
+assert.doesNotMatch(await text("body"), /<img|alice|secret-/);
 await enter("token", token);
-await shows("#keys", /<img src=x onerror="document.title='run'">\\u\{1b\}\[2J\s+\d+\s+\w/);
+await shows("#keys", /<img src=x>\\u\{1b\}\[2J\s+\d+\s+\w/);
 await shows("#keys", /secret-banned\s+3\s+banned/);
 assert.equal(await evaluate("document.images.length"), 0);
 assert.match(await evaluate("document.title"), /^\(\d\) rlnode · edge$/);
@@ -35,7 +35,7 @@ await enter("search-key", "secret-");
 await shows("#search-note", /No denials were found/);
 await enter("search-key", "banned");
 // On a busy machine, the member that has the ban may answer too late. The page then says so.
-await shows("#history", /\(no limit\)\s+3\s+banned\s+b\s+\d{4}-\d\d-\d\d \d\d:\d\d:\d\d UTC|Gap on b: no answer/);
+await shows("#history", /\(bans and other refusals\)\s+3\s+banned\s+b\s+\d{4}-\d\d-\d\d \d\d:\d\d:\d\d UTC|Gap on b: no answer/);
 
 mkdirSync(screenshots, { recursive: true });
 for (const width of [390, 960, 1600]) {
@@ -55,7 +55,7 @@ await press("ArrowDown");
 await shows("#keys", /alice\s+40\s+per-key/);
 await tabTo("lock");
 await press("Enter");
-assert.doesNotMatch(await evaluate("document.body.textContent"), /onerror|alice|secret-/);
+assert.doesNotMatch(await evaluate("document.body.textContent"), /<img|alice|secret-/);
 assert.equal(await evaluate("document.getElementById('search-key').value + denials.textContent"), "");
 
 const of = (method) => events.filter((event) => event.method === method).map((event) => event.params);

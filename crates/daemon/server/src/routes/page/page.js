@@ -42,7 +42,7 @@ const LIMITS_MAX = 500;
 const KEYS_MAX = 50;
 const BENCH_KEY = /rlnode-bench-|^3fff:/;
 const REFUSALS = [401, 403];
-const NO_LIMIT = "(no limit)";
+const NO_LIMIT = "(bans and other refusals)";
 /** No limit's name has a slash. */
 const ALL_LIMITS = "/";
 
@@ -538,7 +538,9 @@ function request(path, token, body) {
 
 async function loadFleet() {
   const { readToken } = state;
-  const response = await request("v1/fleet", readToken);
+  // With the admin token, errors have the file's values. `loadKeys` reports if the node refuses that.
+  const forOperator = state.keys && (await request("v1/fleet", state.token));
+  const response = forOperator?.ok && state.keys ? forOperator : await request("v1/fleet", readToken);
   // The reader may have entered a token meanwhile.
   if (readToken !== state.readToken) return;
   if (REFUSALS.includes(response.status)) {
