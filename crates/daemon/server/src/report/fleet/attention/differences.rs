@@ -30,20 +30,12 @@ impl Findings {
             });
             let values = own.zip(other).and_then(|(own, other)| own.describe_against(other));
             let values = values.as_deref().unwrap_or("compare their `GET /v1/limits`");
-            self.add(
-                Kind::Limits,
-                name,
-                format!("has other limits than {usual}: {values}"),
-                remedy,
-            );
+            let problem = format!("has other limits than {usual}: {values}");
+            self.add(Kind::Limits, name, problem, remedy);
         }
         for (name, _, usual) in outliers(members, |it| Some(&it.health.as_ref()?.lists_digest)) {
-            self.add(
-                Kind::Lists,
-                name,
-                format!("has other `[allow]` or `[ban]` lists than {usual}"),
-                remedy,
-            );
+            let problem = format!("has other `[allow]` or `[ban]` lists than {usual}");
+            self.add(Kind::Lists, name, problem, remedy);
         }
         for (name, _, usual) in outliers(members, |it| Some(&it.health.as_ref()?.voters)) {
             self.add(Kind::Voters, name, format!("has other `voters` than {usual}"), remedy);
@@ -53,14 +45,10 @@ impl Findings {
             Some(it.health.as_ref().filter(|_| is_comparable)?.gateways_digest.clone())
         };
         for (name, _, usual) in outliers(members, gateways) {
-            self.add(
-                Kind::Gateways,
-                name,
-                format!(
-                    "has other `[request]`, `paths`, `[[envoy]]` or `status` settings than {usual}"
-                ),
-                remedy,
+            let problem = format!(
+                "has other `[request]`, `paths`, `[[envoy]]` or `status` settings than {usual}"
             );
+            self.add(Kind::Gateways, name, problem, remedy);
         }
         let tables = |it: &FleetMember| {
             let tables = it.health.as_ref()?.customers.iter();
@@ -72,12 +60,8 @@ impl Findings {
         };
         for (name, _, usual) in outliers(members, tables) {
             let remedy = "give all nodes the same table and plans; each reloads them by itself";
-            self.add(
-                Kind::Customers,
-                name,
-                format!("has other customers or plans than {usual}"),
-                remedy,
-            );
+            let problem = format!("has other customers or plans than {usual}");
+            self.add(Kind::Customers, name, problem, remedy);
         }
     }
 }

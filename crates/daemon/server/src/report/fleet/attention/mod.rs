@@ -78,12 +78,8 @@ impl Fleet<'_> {
         for FleetMember { name, health, no_report, .. } in members {
             if *no_report == Some(NoReport::Silent) {
                 let remedy = "ask again; if it stays silent, look at its CPU and its log";
-                findings.add(
-                    Kind::NoReport,
-                    name,
-                    "has a link, but sent no report in time",
-                    remedy,
-                );
+                let problem = "has a link, but sent no report in time";
+                findings.add(Kind::NoReport, name, problem, remedy);
             }
             let Some(health) = health else { continue };
             findings.of_files(name, health);
@@ -144,12 +140,8 @@ impl Findings {
 
     fn of_files(&mut self, name: &str, health: &Health) {
         for warning in &health.reload_warnings {
-            self.add(
-                Kind::Vanished,
-                name,
-                warning,
-                "if that is intended, the next reload ends this notice",
-            );
+            let remedy = "if that is intended, the next reload ends this notice";
+            self.add(Kind::Vanished, name, warning, remedy);
         }
         for problem in &health.skipped_rows {
             let remedy = "no reload succeeds until that file is correct; `rlnode validate FILE --node NAME` shows more";
@@ -157,12 +149,8 @@ impl Findings {
         }
         if let Some(error) = &health.reload_error {
             let problem = format!("the reload failed, so the previous limits stay active: {error}");
-            self.add(
-                Kind::Reload,
-                name,
-                problem,
-                "correct the file; `rlnode validate FILE --node NAME` shows all errors",
-            );
+            let remedy = "correct the file; `rlnode validate FILE --node NAME` shows all errors";
+            self.add(Kind::Reload, name, problem, remedy);
         }
         if !health.needs_restart.is_empty() {
             let problem = format!("changes are not active: {}", health.needs_restart.join(", "));
@@ -170,12 +158,8 @@ impl Findings {
         }
         if let Some(error) = &health.restart_error {
             let problem = format!("the last restart failed: {error}");
-            self.add(
-                Kind::Restart,
-                name,
-                problem,
-                "remove the cause, and run `rlnode restart` there",
-            );
+            let remedy = "remove the cause, and run `rlnode restart` there";
+            self.add(Kind::Restart, name, problem, remedy);
         }
         if let Some(refusal) = &health.refused_refund {
             let remedy = "the key stays charged; if no client should refund, look for that one";
@@ -183,12 +167,8 @@ impl Findings {
         }
         for why in &health.not_renewed {
             let problem = format!("keeps its previous credentials: {why}");
-            self.add(
-                Kind::Credentials,
-                name,
-                problem,
-                "correct that, and run `rlnode reload` there",
-            );
+            let remedy = "correct that, and run `rlnode reload` there";
+            self.add(Kind::Credentials, name, problem, remedy);
         }
     }
 
@@ -203,12 +183,8 @@ impl Findings {
         }
         if health.has_gap {
             let problem = "lacks usage that found no room, so some keys may get units again there";
-            self.add(
-                Kind::Gap,
-                name,
-                problem,
-                format!("wait until that usage has expired, or {RAISE}"),
-            );
+            let remedy = format!("wait until that usage has expired, or {RAISE}");
+            self.add(Kind::Gap, name, problem, remedy);
         }
         if health.lacks_room_for_slots {
             let problem =
@@ -225,12 +201,8 @@ impl Findings {
         }
         if health.is_refusing_clients {
             let problem = "keeps refusing clients, whose requests may pass unchecked";
-            self.add(
-                Kind::Refused,
-                name,
-                problem,
-                "its notices and its log name them and the reason",
-            );
+            let remedy = "its notices and its log name them and the reason";
+            self.add(Kind::Refused, name, problem, remedy);
         }
         let certificates = [
             (Kind::Certificate, health.certificate_ends_s, health.certificate_due_s),

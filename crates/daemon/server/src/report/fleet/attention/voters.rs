@@ -21,12 +21,8 @@ impl Findings {
                 }
                 false => "start the voters, or repair their links to each other and to this node",
             };
-            self.add(
-                Kind::NoLeader,
-                ALL,
-                "have no leader, so `when_isolated` decides them",
-                remedy,
-            );
+            let problem = "have no leader, so `when_isolated` decides them";
+            self.add(Kind::NoLeader, ALL, problem, remedy);
         }
         if exact.has_clock_fault() {
             let problem = "the wall clocks of the voters are more than 2 s apart";
@@ -75,12 +71,8 @@ impl Findings {
             .is_some_and(|ms| unix_s.saturating_sub_unsigned(ms / 1_000) < NEW_GROUP_S)
         {
             let remedy = "unless this is their first start, look why the voters lost their folders";
-            self.add(
-                Kind::NewGroup,
-                ALL,
-                "started with fresh budgets in the last ten minutes",
-                remedy,
-            );
+            let problem = "started with fresh budgets in the last ten minutes";
+            self.add(Kind::NewGroup, ALL, problem, remedy);
         }
     }
 }
