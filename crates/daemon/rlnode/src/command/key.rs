@@ -90,7 +90,7 @@ struct AllBucketArgs {
 struct ScopedBucketArgs {
     #[command(flatten)]
     bucket: AllBucketArgs,
-    /// Apply to this limit only; the key may then be as `rlnode top` shows it [default: all matching limits]
+    /// Apply to this limit only; the key may then be as `rlnode top --show-keys` shows it [default: all matching limits]
     #[arg(long, value_name = "NAME")]
     limit: Option<String>,
 }
@@ -145,7 +145,7 @@ struct Unban {
 struct OverrideArgs {
     #[command(flatten)]
     bucket: AllBucketArgs,
-    /// Name of the limit; the key may be as `rlnode top` shows it there
+    /// Name of the limit; the key may be as `rlnode top --show-keys` shows it there
     #[arg(long, value_name = "NAME")]
     limit: String,
     #[command(flatten)]
@@ -186,7 +186,7 @@ struct QuotaArgs {
 struct EndOverride {
     #[command(flatten)]
     bucket: AllBucketArgs,
-    /// Name of the limit; the key may be as `rlnode top` shows it there
+    /// Name of the limit; the key may be as `rlnode top --show-keys` shows it there
     #[arg(long, value_name = "NAME")]
     limit: String,
 }
