@@ -161,7 +161,7 @@ fn limits_that_cannot_work_are_refused() {
         (
             "[[limit]]\nname = \"a\"\nrate = \"1/s\"\nalgorithm = \"sliding-log\"\n",
             "rate",
-            "write `limit = \"5 per 15m\"`, or `algorithm = \"token-bucket\"`",
+            "rename it to `limit`, or write `algorithm = \"token-bucket\"`",
         ),
         (
             "[[limit]]\nname = \"a\"\nlimit = \"5 per 15m\"\n",
