@@ -19,7 +19,7 @@ func readGuide(t *testing.T) string {
 }
 
 func TestTheFirstExampleSaysThatNoNodeAnswers(t *testing.T) {
-	code := regexp.MustCompile("(?s)```go\n(.*?)```").FindStringSubmatch(readGuide(t))[1]
+	code := regexp.MustCompile("(?s)<!--test:first-->\n```go\n(.*?)```").FindStringSubmatch(readGuide(t))[1]
 	program := `package main
 		import ("context"; "fmt"; "rlnode")
 		func main() { if err := run(context.Background()); err != nil { panic(err) } }

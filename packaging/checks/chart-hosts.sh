@@ -69,9 +69,9 @@ stop_pods 4 5 6
 
 claim "under OpenShift's user, with or without an fsGroup, pods read the manual's cert-manager secret"
 cert_manager=(--set "cluster.tlsSecretType=kubernetes.io/tls,cluster.secret.name=rlnode-secret,cluster.expect=2")
-sed -n '/^apiVersion: cert-manager.io/,/^  issuerRef/p' "$manual" | to_json >certificate.json
+example 'certificate' | to_json >certificate.json
 mkdir cluster-secret
-(cd cluster-secret && grep '^printf .*RLNODE SECRET' "$manual" | bash)
+(cd cluster-secret && example 'cluster-secret' | grep '^printf ' | bash)
 new_authority
 publish 11 12
 for pod_group in 11:1000680000 12:null; do

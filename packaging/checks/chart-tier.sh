@@ -42,10 +42,10 @@ roll() {
     done
 }
 
-for heading in 'A tier' 'TLS and callers' 'NetworkPolicy and PodMonitor' 'Tables of customers'; do
-    example "$heading" yaml
+for name in 'tier' 'callers' 'policies' 'customers'; do
+    example "$name"
 done >manual.yaml
-eval "$(example 'TLS and callers' sh | sed 's/\.rlnode/.edge/g')" >secrets.log
+eval "$(example 'secrets' | sed 's/\.rlnode/.edge/g')" >secrets.log
 rlnode cert caller --dir access --name billing >>secrets.log
 mv access authority
 tier=(--set "tier.members=2,cluster.expect=null")
@@ -119,7 +119,7 @@ done
 stop_pods 105 106
 
 claim "sidecars share the usage, and take checks from their application's user, but not from other pods"
-example 'A sidecar' yaml | apply
+example 'sidecar' | apply
 validate
 socket=$(container '.env[] | select(.name == "RLNODE_ADDR").value')
 jq '.spec.containers = .spec.initContainers' pod.json >sidecar.json

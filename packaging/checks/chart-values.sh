@@ -149,7 +149,7 @@ podMonitor.enabled=true,callers.a.token.name=a,podMonitor.caller=a cannot read
 END
 
 claim "the manual's policies open each port only to those who need it"
-{ example 'TLS and callers' yaml && example 'NetworkPolicy and PodMonitor' yaml; } >secure.yaml
+{ example 'callers' && example 'policies'; } >secure.yaml
 render 100/day --values secure.yaml --set podMonitor.enabled=false,listeners.tcp=true,listeners.spoe=true,exact.voters=3,exact.storageSize=2Gi
 validate
 rendered NetworkPolicy 'def names: .podSelector | .matchExpressions[0].values // [.matchLabels["app.kubernetes.io/name"]];

@@ -97,8 +97,8 @@ prints 'nothing needs attention' cat block.log
 claim "the gateways accept their lines, and those of HAProxy are the recipe's"
 run_next 'reload nginx'
 next_block '# In your frontend'
-diff <(sed -n '/^# \(frontend\|statuses\)$/,/^`/{/^[ #]/p}' "$repository/docs/connect/recipes/haproxy.md" | without_comments) \
-    <(without_comments <<<"$block")
+recipe=$repository/docs/connect/recipes/haproxy.md
+diff <({ marked "$recipe" frontend && marked "$recipe" statuses; } | without_comments) <(without_comments <<<"$block")
 insert_block '^bind :80' /etc/haproxy/haproxy.cfg "${HAPROXY_HOSTS[@]}"
 run_next 'reload haproxy'
 for host in "${ALL_HOSTS[@]}"; do

@@ -65,11 +65,4 @@ holds() { jq -e "$@" pod.json >/dev/null; }
 # Tests the array of the rendered resources of the kind $1 with the filter $2.
 rendered() { jq -e --arg kind "$1" "map(select(.kind == \$kind)) | $2" all.json >/dev/null; }
 
-# Prints the first block in the language $2 below the manual's heading $1.
-example() {
-    awk -v heading="## $1" -v language="$2" '
-        is_inside && /^```/ { exit }
-        is_inside { print }
-        $0 == heading { is_below = 1 }
-        is_below && $0 == "```" language { is_inside = 1 }' "$manual" | grep ''
-}
+example() { marked "$manual" "$1"; }

@@ -35,6 +35,16 @@ eventually() {
     "$@"
 }
 
+# Prints the code block of the page $1 that has the marker $2, or the first line `# $2`.
+marked() {
+    awk -v name="$2" '
+        /^ *```/ { if (is_inside = !is_inside) { margin = index($0, "`"); first = NR + 1; found += is_wanted } else is_wanted = 0; next }
+        !is_inside { is_wanted = $1 == "<!--test:" name "-->"; next }
+        NR == first && substr($0, margin) == "# " name { is_wanted = 1; found++; next }
+        is_wanted { print substr($0, margin) }
+        END { if (found != 1) { printf "%s marks %d examples as `%s`, not one\n", FILENAME, found, name > "/dev/stderr"; exit 1 } }' "$1"
+}
+
 # Counts the responses by status. The arguments go to curl.
 statuses() { curl -s -o /dev/null -w '%{http_code}\n' "$@" | sort | uniq -c | xargs; }
 

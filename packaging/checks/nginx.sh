@@ -8,8 +8,7 @@ source "$repository/packaging/checks/hosts.sh"
 
 readonly NAME=libnginx-mod-http-rlnode
 
-# Prints the page's code block whose first line is `# $1`.
-block() { sed -n "/^# $1\$/,/^\`/{/^\`/!p}" "$repository/docs/connect/recipes/nginx-module.md"; }
+block() { marked "$repository/docs/connect/recipes/nginx-module.md" "$1"; }
 
 # Makes standard input a part of nginx's `http` block.
 configure_nginx() { on web sh -ec 'cat >/etc/nginx/conf.d/rlnode.conf; nginx -qt; systemctl reload nginx'; }

@@ -6,9 +6,9 @@ use testkit::{Config, Node, run};
 
 const PAGE: &str = include_str!("../../docs/guide/reservations.md");
 
-/// Joins the page's code blocks that begin with `first_line`, without that line.
-fn blocks(first_line: &str) -> String {
-    PAGE.split("```").filter_map(|block| block.strip_prefix(first_line)).collect()
+/// Joins the page's code blocks in `language`.
+fn blocks(language: &str) -> String {
+    markers::blocks_in(PAGE, language).map(|block| block.text).collect()
 }
 
 fn reservation_id(output: &str) -> Option<&str> {
@@ -23,9 +23,9 @@ fn clauses(output: &str) -> Vec<&str> {
 
 #[test]
 fn the_reservations_print_what_the_guide_shows() {
-    let node = Node::start(&Config::new(&blocks("toml\n")));
+    let node = Node::start(&Config::new(&blocks("toml")));
     let address = node.http().to_string();
-    let session = blocks("console\n");
+    let session = blocks("console");
     let mut real_ids: BTreeMap<&str, String> = BTreeMap::new();
     for step in session.split("$ rlnode ").skip(1) {
         let (command, shown) = step.split_once('\n').expect("a command has output");

@@ -15,8 +15,9 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use limiter::{Limiter, StoreConfig};
+use markers::block;
 
-use recipe::{Recipe, Row, recipes};
+use recipe::{Recipe, Row, TABLE_HEADER, recipes};
 
 const COOKBOOK: &str = include_str!("../../docs/guide/cookbook.md");
 const ALGORITHMS: &str = include_str!("../../docs/guide/algorithms.md");
@@ -28,9 +29,11 @@ const START_NS: u64 = 1_000_000_000_000;
 /// Guards against a parser or an edit that silently drops recipes.
 const RECIPES_MIN: usize = 13;
 
-/// The cookbook up to its whole policies, which have no tables.
-fn cookbook_recipes() -> &'static str {
-    COOKBOOK.split_once("\n## Whole policies\n").expect("the cookbook has that section").0
+/// The cookbook without its whole policies, which have no tables.
+fn cookbook_recipes() -> String {
+    policies::ALL
+        .iter()
+        .fold(COOKBOOK.to_owned(), |page, name| page.replace(site::policy(name), ""))
 }
 
 /// Runs every recipe of a document and returns the parse errors and mismatches.
@@ -112,8 +115,8 @@ fn run_row(
 
 #[test]
 fn every_cookbook_recipe_behaves_as_documented() {
-    assert_eq!(run_document(cookbook_recipes()), [""; 0]);
-    let recipes = recipes(cookbook_recipes()).map(|recipes| recipes.len());
+    assert_eq!(run_document(&cookbook_recipes()), [""; 0]);
+    let recipes = recipes(&cookbook_recipes()).map(|recipes| recipes.len());
     assert!(recipes.as_ref().is_ok_and(|number| *number >= RECIPES_MIN), "{recipes:?}");
 }
 
@@ -128,9 +131,12 @@ fn every_algorithm_behaves_as_documented() {
 
 #[test]
 fn the_guides_behave_as_documented() {
-    let (_, login) = LOGIN.split_once("\n## With the middleware\n").expect("that section");
-    let (login, _) = login.split_once("\n## ").expect("a further section");
-    for guide in [login, include_str!("../../docs/guide/plans.md")] {
+    let limits = block(LOGIN, "toml", "middleware");
+    let rows = markers::rows(LOGIN, "calls");
+    let calls: String =
+        rows.iter().flat_map(|cells| ["|".into(), cells.join("|"), "|\n".into()]).collect();
+    let login = format!("```toml\n{limits}```\n{TABLE_HEADER}\n|---|---|---|\n{calls}");
+    for guide in [&login, include_str!("../../docs/guide/plans.md")] {
         // All steps of a guide make one recipe.
         let whole = format!("## Guide\n{}", guide.replace("\n## ", "\n").replace("\n### ", "\n"));
         assert_eq!(run_document(&whole), [""; 0]);
@@ -147,10 +153,8 @@ fn the_lockouts_behave_as_documented() {
 /// The tests in [`policies`] then hold for the guide too.
 #[test]
 fn the_gateways_login_is_a_part_of_the_cookbooks_policy() {
-    let (_, rest) = LOGIN.split_once("```toml\n# gateway\n").expect("that block");
-    let (recipe, _) = rest.split_once("```").expect("its end");
-    let policy = site::policy("A login with failures and scanners");
-    for table in recipe.split("\n\n") {
+    let policy = site::policy("policy-login");
+    for table in block(LOGIN, "toml", "gateway").split("\n\n") {
         assert!(policy.contains(&format!("{}\n\n", table.trim_end())), "{table}");
     }
 }
@@ -165,7 +169,7 @@ fn the_pacing_examples_space_their_calls() {
 #[test]
 fn a_pacer_can_use_every_documented_queue() {
     let mut queues = 0;
-    for document in [cookbook_recipes(), ALGORITHMS, PACING] {
+    for document in [&cookbook_recipes(), ALGORITHMS, PACING] {
         for recipe in recipes(document).expect("the document parses") {
             let limiter = limiter(&recipe).expect("the configuration is valid");
             let is_queue = |limit: &&limiter::Limit| {

@@ -7,10 +7,10 @@ use limiter::WhenLate;
 use crate::parse_config;
 use crate::site::{Site, Visit, policy};
 
-const API: &str = "A public API";
-const CRAWLERS: &str = "A site under AI crawlers";
-const LOGIN: &str = "A login with failures and scanners";
-const ALL: [&str; 3] = [API, CRAWLERS, LOGIN];
+const API: &str = "policy-api";
+const CRAWLERS: &str = "policy-crawlers";
+const LOGIN: &str = "policy-login";
+pub(crate) const ALL: [&str; 3] = [API, CRAWLERS, LOGIN];
 
 const OFFICE: &str = "192.0.2.7";
 const ELSEWHERE: &str = "198.51.100.7";

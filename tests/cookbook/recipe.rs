@@ -5,7 +5,7 @@ use crate::call::Call;
 use crate::time::{RowTime, midnight_ns};
 
 /// The header row of a table of calls.
-const TABLE_HEADER: &str = "| at | call | answer |";
+pub(crate) const TABLE_HEADER: &str = "| at | call | answer |";
 
 /// A section with a configuration and the calls that demonstrate it.
 #[derive(Debug)]

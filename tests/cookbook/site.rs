@@ -9,10 +9,9 @@ use wire::forwarded::{RawRequest, RequestReader};
 
 use crate::{COOKBOOK, START_NS, parse_config};
 
-/// Returns the configuration under the cookbook's heading `title`.
-pub(crate) fn policy(title: &str) -> &'static str {
-    let (_, section) = COOKBOOK.split_once(&format!("### {title}\n\n```toml\n")).expect(title);
-    section.split_once("```").expect("the block ends").0
+/// The cookbook's whole policy with this marker.
+pub(crate) fn policy(name: &str) -> &'static str {
+    markers::block(COOKBOOK, "toml", name)
 }
 
 /// A request, and the response that it gets if it passes.

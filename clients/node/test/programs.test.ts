@@ -93,7 +93,8 @@ for (const file of readdirSync(join(PACKAGE, "examples")).filter((it) => it !== 
   test(`${file} limits each key`, (t) => assertLimits(t, [join("examples", file)]));
 }
 
-const blocks = [...readRepository("clients/node/README.md").matchAll(/^```js\n(.*?)^```/gms)];
+const readme = readRepository("clients/node/README.md");
+const blocks = [...readme.matchAll(/^```js\n(.*?)^```/gms)];
 assert(blocks.length > 0);
 for (const [index, [, code = ""]] of blocks.entries()) {
   test(`code block ${index + 1} of the README runs`, async (t) => {
@@ -109,7 +110,8 @@ for (const [index, [, code = ""]] of blocks.entries()) {
 }
 
 test("the first example warns that no node answers", async () => {
-  const args = ["--input-type=module", "--eval", blocks[0]?.[1] ?? ""];
+  const code = /<!--test:first-->\n```js\n(.*?)^```/ms.exec(readme)?.[1] ?? "";
+  const args = ["--input-type=module", "--eval", code];
   const { stdout, stderr } = await promisify(execFile)(process.execPath, args, {
     cwd: PACKAGE,
     env: { RLNODE_ADDR: "unix:///nonexistent/rlnode.sock" },

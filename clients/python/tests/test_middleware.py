@@ -432,7 +432,7 @@ def test_readme_code_runs(node: ScriptedNode) -> None:
 
 def test_first_example_says_that_no_node_answers(tmp_path: Path) -> None:
     readme = (PACKAGE / "README.md").read_text(encoding="utf-8")
-    code = re.findall(r"```python\n(.*?)```", readme, re.DOTALL)[0]
+    [code] = re.findall(r"<!--test:first-->\n```python\n(.*?)```", readme, re.DOTALL)
     command = [sys.executable, "-B", "-c", code]
     env = {"RLNODE_ADDR": f"unix://{tmp_path}/n.sock"}
     output = subprocess.check_output(command, cwd=PACKAGE, env=env, text=True)

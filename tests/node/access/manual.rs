@@ -3,32 +3,25 @@
 use std::path::Path;
 use std::process::Command;
 
+use markers::block;
 use testkit::Ended;
 use testkit::process::{finish_within, rlnode_path};
 use testkit::time::PATIENCE;
 
 use super::*;
 
-const PAGE: &str = include_str!("../../../docs/operate/security.md");
+pub(crate) const PAGE: &str = include_str!("../../../docs/operate/security.md");
 const PORTS: [(&str, &str); 4] =
     [("tcp", "7400"), ("http", "7443"), ("redis", "6379"), ("envoy", "7481")];
 
-/// The block of the page with this language and index.
-pub(crate) fn block(language: &str, index: usize) -> &'static str {
-    PAGE.split(&format!("```{language}\n"))
-        .nth(index + 1)
-        .and_then(|it| it.split("```").next())
-        .expect("the block")
-}
-
 /// Follows the page, with free ports on loopback. Returns the node and the token of `shop`.
 pub(crate) fn protected_node() -> (Node, String) {
-    let text = block("toml", 0).replace("[listen]", "[listen]\nunix = \"n.sock\"");
+    let text = block(PAGE, "toml", "node").replace("[listen]", "[listen]\nunix = \"n.sock\"");
     let text = PORTS
         .iter()
         .fold(text, |text, (_, port)| text.replace(&format!("0.0.0.0:{port}"), "127.0.0.1:0"));
     let fixture = Fixture::with_text(&text);
-    let made = shell(fixture.folder(), block("sh", 0));
+    let made = shell(fixture.folder(), block(PAGE, "sh", "credentials"));
     assert_eq!(made.code, Some(0), "{made:?}");
     let token = std::fs::read_to_string(fixture.folder().join("shop.token")).expect("a token");
     (fixture.start(), token.trim().to_owned())

@@ -63,8 +63,6 @@ const FILES: [(bool, Option<&str>); 5] = [
     (false, Some(r#"["check", "refund", "read"]"#)),
 ];
 
-const PAGE: &str = include_str!("../../../docs/operate/security.md");
-
 #[derive(Debug)]
 pub(super) struct Client {
     pub(super) way: Way,
@@ -143,16 +141,16 @@ pub(super) fn for_all(test: impl Fn(&Node, &Client)) {
             if (is_caller && !has_callers) || (way == Way::SocketOfOtherUser && !is_root) {
                 continue;
             }
-            let rights_in = |row| documented(row, column, anonymous.unwrap_or_default(), own);
+            let rights_in = |client| documented(client, column, anonymous.unwrap_or_default(), own);
             let bare_rights = rights_in(match way {
-                Way::Tls(_) | Way::Tcp => "anybody at a TCP listener",
-                Way::Udp => "anybody at a UDP listener",
-                Way::SocketOfOtherUser => "another user at a unix socket",
-                Way::SocketOfOwner => "an [operator]",
+                Way::Tls(_) | Way::Tcp => "TCP",
+                Way::Udp => "UDP",
+                Way::SocketOfOtherUser => "unix socket",
+                Way::SocketOfOwner => "operator",
             });
             let proved = match owner {
-                Some("admin") => rights_in("an [operator]"),
-                _ if is_caller => rights_in("a caller"),
+                Some("admin") => rights_in("operator"),
+                _ if is_caller => rights_in("caller"),
                 _ => Vec::new(),
             };
             let is_known = !proved.is_empty() || !matches!(way, Way::Tls(_) | Way::Tcp);
@@ -164,10 +162,10 @@ pub(super) fn for_all(test: impl Fn(&Node, &Client)) {
 }
 
 /// The rights in a cell of the manual's table, for a file's `anonymous` and a caller's `own` rights.
-fn documented(row: &str, column: usize, anonymous: &str, own: &[Need]) -> Vec<Need> {
-    let line = PAGE.lines().find_map(|it| it.strip_prefix("| ").filter(|it| it.starts_with(row)));
-    let cell = line.expect("the row").split('|').nth(column).expect("the column");
-    let cell = cell.replace("`anonymous`", anonymous);
+fn documented(client: &str, column: usize, anonymous: &str, own: &[Need]) -> Vec<Need> {
+    let rows = markers::rows(super::manual::PAGE, "rights");
+    let cells = rows.iter().find(|cells| cells[0].contains(client)).expect(client);
+    let cell = cells[column].replace("`anonymous`", anonymous);
     let words = cell.split(|it: char| !it.is_alphabetic()).filter(|it| !it.is_empty());
     let rights_of = |word| match word {
         "none" => &[],

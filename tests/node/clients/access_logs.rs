@@ -8,10 +8,11 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
+use markers::block;
 use serde_json::Value;
 use testkit::{run_in, wait_until};
 
-use super::proxy::{Proxy, block, installed, replaced};
+use super::proxy::{Proxy, installed, replaced};
 use super::{envoy, free_port, traefik};
 
 const LIMITS: &str = "[[limit]]\nname = \"cart\"\nendpoint = \"DELETE /cart\"\nkey = \"{ip}\"\n\

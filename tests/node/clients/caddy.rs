@@ -3,12 +3,13 @@
 use std::path::Path;
 use std::process::Command;
 
+use markers::block;
 use testkit::time::PATIENCE;
 use testkit::{Config, Node};
 
 use super::flood::assert_flood_is_limited;
 use super::proxy::{
-    LARGE_COST, Proxy, assert_deferred_request_passes, assert_limits, assert_outage, block, config,
+    LARGE_COST, Proxy, assert_deferred_request_passes, assert_limits, assert_outage, config,
     distant_cluster, fixture, installed, replaced,
 };
 use super::site::{

@@ -2,9 +2,10 @@
 
 use std::fs;
 
+use markers::block;
 use testkit::{Config, Fixture, Node, run_in};
 
-use super::proxy::{block, replaced};
+use super::proxy::replaced;
 
 const DESCRIPTORS: &str = include_str!("../../../docs/connect/envoy-descriptors.md");
 const ENVOY: &str = include_str!("../../../docs/connect/envoy.md");
@@ -56,8 +57,7 @@ fn the_import_prints_what_the_page_shows() {
     let source = block(DESCRIPTORS, "yaml", "ratelimit.yaml");
     fs::write(fixture.folder().join("ratelimit.yaml"), source).expect("a writable folder");
     let command = "$ rlnode import envoy ratelimit.yaml\n...\n";
-    let (_, rest) = DESCRIPTORS.split_once(command).expect("the command");
-    let (shown, _) = rest.split_once("```").expect("its end");
+    let shown = block(DESCRIPTORS, "console", "import").strip_prefix(command).expect(command);
     let ended = run_in(fixture.folder(), &["import", "envoy", "ratelimit.yaml"]);
     assert_eq!(ended.code, Some(0), "{}", ended.stderr);
     assert!(ended.stdout.contains(shown), "{}", ended.stdout);

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
+use markers::{block, blocks_in};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -22,10 +23,9 @@ use crate::examples::WebExample;
 const PAGE: &str = include_str!("../../../docs/guide/plans.md");
 const MICRODOLLARS_PER_TOKEN: u64 = 15;
 
-/// The page's code blocks in `language`.
-fn blocks(language: &str) -> Vec<&'static str> {
-    let blocks = PAGE.split("```").skip(1).step_by(2);
-    blocks.filter_map(|block| block.strip_prefix(language)?.strip_prefix('\n')).collect()
+/// The file that the page builds up.
+fn limits() -> String {
+    blocks_in(PAGE, "toml").map(|block| block.text).collect()
 }
 
 #[track_caller]
@@ -49,11 +49,10 @@ impl Api {
         let folder = tempfile::tempdir().expect("a folder");
         let schema = source("python/examples/multi_tenant_api.sql");
         shell(folder.path(), &format!("sqlite3 api.db < '{}'", schema.display()));
-        let export = blocks("sh").into_iter().find(|it| it.starts_with("# export"));
-        shell(folder.path(), export.expect("the page has that block"));
+        shell(folder.path(), block(PAGE, "sh", "export"));
         let table = folder.path().join("customers.csv");
         let exported = fs::read_to_string(&table).expect("the export");
-        assert!(exported.lines().eq(blocks("csv")[0].lines()), "{exported}");
+        assert!(exported.lines().eq(block(PAGE, "csv", "exported").lines()), "{exported}");
 
         let limits = limits.replace("customers.csv", &table.to_string_lossy());
         let node = Node::start(&Config::new(&limits));
@@ -124,14 +123,14 @@ impl Api {
 #[test]
 fn the_page_shows_parts_of_its_application() {
     let example = fs::read_to_string(source("python/examples/multi_tenant_api.py")).unwrap();
-    let shown = blocks("python");
-    assert!(!shown.is_empty() && shown.iter().all(|block| example.contains(block)));
+    let shown: Vec<_> = blocks_in(PAGE, "python").collect();
+    assert!(!shown.is_empty() && shown.iter().all(|block| example.contains(&block.text)));
 }
 
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn an_upgrade_in_the_database_raises_the_quota_and_keeps_the_usage() {
-    let Some(api) = Api::start(&blocks("toml").concat(), false) else { return };
+    let Some(api) = Api::start(&limits(), false) else { return };
     assert_eq!(api.response("bolt", "one two", 10).status, 200);
     api.await_usage("bolt", 4, 0);
     let monthly = || {
@@ -148,7 +147,7 @@ fn an_upgrade_in_the_database_raises_the_quota_and_keeps_the_usage() {
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn critical_calls_pass_while_normal_ones_have_taken_their_places() {
-    let limits = blocks("toml").concat().replace("concurrency = 80", "concurrency = 2");
+    let limits = limits().replace("concurrency = 80", "concurrency = 2");
     let Some(api) = Api::start(&limits, false) else { return };
     let _streams = [(); 2].map(|()| api.call("bolt", "think", 99));
     api.await_usage("bolt", 200, 2);
@@ -163,7 +162,7 @@ fn the_application_charges_what_it_has_streamed() {
 }
 
 fn assert_charges_each_end(is_oldest: bool) {
-    let Some(api) = Api::start(&blocks("toml").concat(), is_oldest) else { return };
+    let Some(api) = Api::start(&limits(), is_oldest) else { return };
     assert_eq!(api.response("acme", "to be or not", 4096).text(), "to be or not ");
     api.await_usage("acme", 4 + 4, 0);
 
@@ -198,7 +197,7 @@ fn assert_charges_each_end(is_oldest: bool) {
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn the_application_cuts_a_response_to_a_small_budget() {
-    let Some(api) = Api::start(&blocks("toml").concat(), false) else { return };
+    let Some(api) = Api::start(&limits(), false) else { return };
     let prompt = "word ".repeat(1200);
     assert_eq!(api.response("cove", &prompt, 4096).text(), "word ".repeat(800));
     api.await_usage("cove", 2000, 0);
@@ -214,7 +213,7 @@ fn the_application_cuts_a_response_to_a_small_budget() {
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn the_application_keeps_its_slots_until_it_crashes() {
-    let limits = blocks("toml").concat().replace("\"30s\"", "\"3s\"");
+    let limits = limits().replace("\"30s\"", "\"3s\"");
     let Some(mut api) = Api::start(&limits, false) else { return };
     let _streams = [(); 2].map(|()| api.call("cove", "think", 99));
     api.await_usage("cove", 200, 2);

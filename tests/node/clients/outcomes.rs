@@ -7,7 +7,7 @@
 //! | `login` | counts 401 and 403 as failures, with the default time-out and policy | `POST /login?password=P&ms=N` sleeps N ms. It answers 200 for `right`, throws for `crash`, and else answers 401. `GET /stream?ms=N` sleeps between the chunks `first` and `last`. |
 //! | `own` | sends no headers, and refuses with 418 and `slow down` | as usual |
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::process::Command;
@@ -16,6 +16,7 @@ use std::thread;
 use std::time::Duration;
 
 use limiter::Op;
+use markers::block;
 use rustix::process::Signal;
 use testkit::fleet::Fleet;
 use testkit::http::{Response, request_bytes};
@@ -48,9 +49,7 @@ overdraft = 1
 ";
 
 fn limits() -> String {
-    let guide = fs::read_to_string("docs/guide/login.md").expect("the guide");
-    let (_, rest) = guide.split_once("```toml\n# middleware\n").expect("the limits");
-    let (login, _) = rest.split_once("```").expect("its end");
+    let login = block(include_str!("../../../docs/guide/login.md"), "toml", "middleware");
     format!("{login}{OTHER_LIMITS}")
 }
 

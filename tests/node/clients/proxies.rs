@@ -1,9 +1,10 @@
 //! What each gateway must do with its lines from `docs/connect/proxies.md`. The test plays the
 //! proxies itself, so that it can append to `X-Forwarded-For` in both usual ways.
 
+use markers::block;
 use testkit::{Config, HttpConnection, Node};
 
-use super::proxy::{Proxy, block};
+use super::proxy::Proxy;
 
 const PAGE: &str = include_str!("../../../docs/connect/proxies.md");
 const BALANCER: [u8; 4] = [127, 0, 9, 1];

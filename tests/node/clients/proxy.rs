@@ -20,15 +20,6 @@ use super::{Application, flood, free_port};
 /// The directory of the Lua modules.
 pub(super) const LUA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/contrib/lua");
 
-/// The code block of `page` whose first line is `# name` (`-- name` in Lua), without that line.
-#[track_caller]
-pub(super) fn block<'p>(page: &'p str, language: &str, name: &str) -> &'p str {
-    let mark = if language == "lua" { "--" } else { "#" };
-    let fence = format!("```{language}\n{mark} {name}\n");
-    let (_, rest) = page.split_once(&fence).unwrap_or_else(|| panic!("no block `{name}`"));
-    rest.split("```").next().expect("its end")
-}
-
 /// Applies each replacement to `text`. Panics if a pattern does not occur.
 #[track_caller]
 pub(super) fn replaced(text: &str, pairs: &[(&str, &str)]) -> String {

@@ -4,10 +4,11 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use markers::block;
 use testkit::process::finish;
 use testkit::run_in;
 
-use super::proxy::{block, installed};
+use super::proxy::installed;
 
 const PAGE: &str = include_str!("../../../docs/connect/proxies.md");
 const PROXIES: &str = "request.trusted_proxies = { file = 'list.json' }

@@ -13,7 +13,6 @@ use testkit::{Config, HttpConnection, Node, Response, Stopwatch};
 use super::Application;
 use super::proxy::Proxy;
 
-pub(super) const OVERVIEW: &str = include_str!("../../../docs/connect/recipes/README.md");
 /// The user `ann` has the password `secret`.
 pub(super) const RIGHT_PASSWORD: (&str, &str) = ("Authorization", "Basic YW5uOnNlY3JldA==");
 pub(super) const WRONG_PASSWORD: (&str, &str) = ("Authorization", "Basic YW5uOndyb25n");

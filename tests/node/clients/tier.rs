@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
+use markers::block;
 use rustix::process::Signal;
 use tempfile::TempDir;
 use testkit::address::on_loopback;
@@ -16,7 +17,7 @@ use testkit::process::{finish, rlnode_path};
 use testkit::time::PATIENCE;
 use testkit::{Fixture, Node, Response, Stopwatch, pause, wait_until};
 
-use super::proxy::{Proxy, block, replaced};
+use super::proxy::{Proxy, replaced};
 
 pub(super) const PAGE: &str = include_str!("../../../docs/operate/tier.md");
 const NAMES: [&str; 3] = ["a", "b", "c"];

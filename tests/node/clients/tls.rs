@@ -1,15 +1,16 @@
 //! curl, redis-cli and Java over TLS, with the commands of the manual.
 
+use markers::block;
 use testkit::tls::write_private;
 
-use crate::access::manual::{block, protected_node, run_line};
+use crate::access::manual::{PAGE, protected_node, run_line};
 
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn curl_and_redis_cli_get_answers_or_clear_errors() {
     let (node, token) = protected_node();
     let [by_token, by_certificate, redis] =
-        Vec::from_iter(block("sh", 1).lines()).try_into().expect("three lines");
+        Vec::from_iter(block(PAGE, "sh", "calls").lines()).try_into().expect("three lines");
     for (line, expected) in [
         (by_token, "\"remaining\":99"),
         (by_certificate, "\"remaining\":100"),
@@ -37,9 +38,8 @@ fn the_java_example_is_limited_and_reports_a_refusal() {
         folder.join("examples"),
     )
     .expect("a link");
-    let (_, shown) =
-        include_str!("../../../docs/connect/java.md").split_once("\n$ ").expect("a command");
-    let shown: Vec<_> = shown.lines().collect();
+    let session = block(include_str!("../../../docs/connect/java.md"), "console", "java");
+    let shown: Vec<_> = session.trim_start_matches("$ ").lines().collect();
     let output = run_line(&node, &format!("{}{} 'a b&c' ''", shown[0], " ann".repeat(100)));
     let lines: Vec<_> = output.lines().collect();
     assert_eq!(lines.iter().filter(|it| **it == shown[1]).count(), 101, "{output}");

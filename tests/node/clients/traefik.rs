@@ -10,6 +10,7 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
+use markers::block;
 use rustix::process::Signal;
 use testkit::http::request_bytes;
 use testkit::time::{PATIENCE, pause};
@@ -17,8 +18,8 @@ use testkit::{Config, Fixture, HttpConnection, Node, Stopwatch, wait_until};
 
 use super::flood::assert_flood_is_limited;
 use super::proxy::{
-    Proxy, assert_large_cost_passes, assert_limits, assert_outage, assert_search_override, block,
-    config, distant_cluster, installed, replaced,
+    Proxy, assert_large_cost_passes, assert_limits, assert_outage, assert_search_override, config,
+    distant_cluster, installed, replaced,
 };
 use super::site::{
     NO_HEADER, PER_HOST, RIGHT_PASSWORD, WRONG_PASSWORD, assert_hanging_up_gains_nothing,

@@ -1,8 +1,9 @@
 //! The limits of docs/guide/login.md on members that are short of CPU.
 
+use std::thread;
 use std::time::Duration;
-use std::{fs, thread};
 
+use markers::block;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use testkit::{Fleet, HttpConnection, Node, pause, process};
@@ -13,8 +14,7 @@ const LOGINS_PER_MEMBER: usize = 400;
 #[test]
 #[ignore = "needs an idle machine for a minute: scripts/long logins"]
 fn eight_throttled_members_refuse_hardly_any_right_password() {
-    let guide = fs::read_to_string("docs/guide/login.md").unwrap();
-    let limits = guide.split("```").find_map(|it| it.strip_prefix("toml\n# middleware\n")).unwrap();
+    let limits = block(include_str!("../../../docs/guide/login.md"), "toml", "middleware");
     let fleet = Fleet::with(&NAMES, "name = 'test'", limits);
     let nodes = fleet.start();
     let refused: usize = thread::scope(|scope| {

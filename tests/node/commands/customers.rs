@@ -415,9 +415,7 @@ fn the_upgrade_steps_carry_the_usage_of_an_override_over_to_a_plan() {
     fs::write(folder.join("partners.txt"), "ann\nb c\n").expect("file I/O");
 
     let changelog = include_str!("../../../CHANGELOG.md");
-    let run_step = |from: &str, until: &str| {
-        let rest = &changelog[changelog.find(from).expect("the step")..];
-        let step = &rest[..rest.find(until).expect("its end")];
+    let run_step = |step: &str| {
         let script = format!("rlnode() {{ \"$RLNODE\" \"$@\"; }}; set -e -o pipefail; {step}");
         let mut shell = Command::new("bash");
         shell.args(["-c", &script]).current_dir(folder);
@@ -425,11 +423,11 @@ fn the_upgrade_steps_carry_the_usage_of_an_override_over_to_a_plan() {
         let ended = finish(shell);
         assert_eq!(ended.code, Some(0), "{ended:?}");
     };
-    run_step("rlnode usage --limit monthly/partners", "`");
+    run_step(markers::span(changelog, "save-usage"));
     let file = Config::new(&format!("{limit}{after}")).text();
     fs::write(node.fixture().config_path(), file).expect("file I/O");
     command(&node, "reload", 0);
     assert_eq!(left(&node, "ann"), 100);
-    run_step("jq -r '.usage[] | select(.used > 0) |", "```");
+    run_step(markers::block(changelog, "sh", "debit-usage"));
     assert_eq!([left(&node, "ann"), left(&node, "b c")], [70, 93]);
 }

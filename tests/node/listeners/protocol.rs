@@ -7,6 +7,7 @@ use std::io::{ErrorKind, Read, Write};
 use std::os::unix::net::UnixStream;
 use std::process::Command;
 
+use markers::{block, span};
 use testkit::time::PATIENCE;
 use testkit::{Config, Listener, Node, NodeClient, process};
 
@@ -15,16 +16,6 @@ const MANUAL: &str = include_str!("../../../crates/core/wire/client-protocol.md"
 /// The limit of the manual's example.
 fn node_of_the_manual() -> Node {
     Node::start(&Config::new("[[limit]]\nname = \"per-key\"\nrate = \"10/s\"\nburst = 100\n"))
-}
-
-/// The manual's code blocks in `language`.
-fn blocks(language: &str) -> Vec<String> {
-    let fence = format!("```{language}\n");
-    MANUAL
-        .split(&fence)
-        .skip(1)
-        .map(|rest| rest.split("```").next().expect("a split is never empty").to_owned())
-        .collect()
 }
 
 /// Parses a hex dump with `#` comments.
@@ -152,10 +143,8 @@ fn exchange(client: &mut NodeClient, bytes: &[u8]) -> Vec<u8> {
 
 #[test]
 fn the_documented_example_matches_byte_for_byte() {
-    let examples: Vec<_> =
-        blocks("text").into_iter().filter(|block| block.starts_with("52 4c")).collect();
-    let [sent, expected] = &examples[..] else { panic!("a request and its reply") };
-    let (sent, expected) = (bytes_of(sent), bytes_of(expected));
+    let sent = bytes_of(block(MANUAL, "text", "request"));
+    let expected = bytes_of(block(MANUAL, "text", "reply"));
     for listener in Listener::FRAMES {
         let node = node_of_the_manual();
         let mut reply = exchange(&mut node.client(listener), &sent);
@@ -170,7 +159,7 @@ fn the_documented_example_matches_byte_for_byte() {
 /// Runs the manual's Python client with only the port changed.
 #[test]
 fn the_client_of_the_manual_works() {
-    let source = blocks("python").pop().expect("a client");
+    let source = block(MANUAL, "python", "client");
     let node = node_of_the_manual();
     let (shipped, own) =
         ("(\"127.0.0.1\", 7400)", format!("(\"127.0.0.1\", {})", node.udp().port()));
@@ -185,9 +174,7 @@ fn the_client_of_the_manual_works() {
     let mut command = Command::new("python3");
     command.arg(&path).args(["GET /", "alice"]);
     let ended = process::finish(command);
-    let printed = "True per-key 99 of 100 retry after 0 ns\n";
-    assert_eq!(ended.stdout, printed, "{}", ended.stderr);
-    assert!(MANUAL.contains(printed.trim_end()), "the manual says what it prints");
+    assert_eq!(ended.stdout, format!("{}\n", span(MANUAL, "printed")), "{}", ended.stderr);
 }
 
 #[test]

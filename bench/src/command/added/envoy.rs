@@ -7,8 +7,9 @@ use std::process::{Command, Stdio};
 use bench::error::BenchError;
 use bench::pin::CpuList;
 use bench::process::{Folder, Process};
+use markers::block;
 
-use super::recipe::{block, replaced};
+use super::recipe::replaced;
 
 const PAGE: &str = include_str!("../../../../docs/connect/envoy.md");
 const DESCRIPTORS_PAGE: &str = include_str!("../../../../docs/connect/envoy-descriptors.md");
@@ -40,7 +41,7 @@ impl EnvoyFilter {
         application: SocketAddr,
         node: SocketAddr,
     ) -> Result<String, BenchError> {
-        let recipe = block(PAGE, "envoy.yaml")?;
+        let recipe = block(PAGE, "yaml", "envoy.yaml");
         let text = match self {
             Self::Processor => recipe.to_owned(),
             Self::None => {
@@ -49,7 +50,8 @@ impl EnvoyFilter {
             }
             Self::Descriptors => {
                 let clusters = recipe.find(PAGE_CLUSTERS).expect("the page has clusters");
-                let listeners = replaced(block(DESCRIPTORS_PAGE, "descriptors")?, PAGE_ACTION, "")?;
+                let listeners =
+                    replaced(block(DESCRIPTORS_PAGE, "yaml", "descriptors"), PAGE_ACTION, "")?;
                 [&listeners, KEY_ACTION, &recipe[clusters..]].concat()
             }
         };

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 
 use bench::error::BenchError;
 use bench::process::free_tcp_port;
+use markers::block;
 
 const NGINX_HTTP: &str = include_str!("../../../../contrib/nginx/auth-http.conf");
 const NGINX_SERVER: &str = include_str!("../../../../contrib/nginx/auth-server.conf");
@@ -27,23 +28,15 @@ pub(super) fn front_server(
     front: SocketAddr,
 ) -> Result<(String, String), BenchError> {
     let inner_port = format!(":{}", free_tcp_port()?);
-    let lines = |name| block(NGINX_PAGE, name).map(|it| it.replace(":8001", &inner_port));
+    let lines = |name| block(NGINX_PAGE, "nginx", name).replace(":8001", &inner_port);
     let (http, server) = auth_request(&node.to_string())?;
-    let mut text = lines("http")? + &lines("front")?;
+    let mut text = lines("http") + &lines("front");
     for (name, file) in [("http", &*http), ("server", &server), ("front", NGINX_FRONT)] {
         let include = format!("include /usr/share/rlnode/nginx/auth-{name}.conf;");
         text = replaced(&text, &include, file)?;
     }
     let text = replaced(&text, "listen 8000;", &format!("listen {front};"))?;
-    Ok((text, lines("site")?))
-}
-
-/// The code block of `page` whose first line is `# name`, without that line.
-pub(super) fn block<'p>(page: &'p str, name: &str) -> Result<&'p str, BenchError> {
-    let first_line = format!("# {name}\n");
-    let mut blocks = page.split("```").skip(1).step_by(2).filter_map(|it| it.split_once('\n'));
-    let block = blocks.find_map(|(_language, text)| text.strip_prefix(&first_line));
-    block.ok_or_else(|| BenchError::new(format!("the recipe has no block `{name}`")))
+    Ok((text, lines("site")))
 }
 
 /// Replaces `old`, which must occur exactly once in `text`.

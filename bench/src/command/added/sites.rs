@@ -10,6 +10,7 @@ use bench::local::NodeListeners;
 use bench::pin::CpuList;
 use bench::process::{Folder, Process, free_tcp_port};
 use clap::ValueEnum;
+use markers::block;
 use serde::Serialize;
 
 use super::AddedOptions;
@@ -17,7 +18,7 @@ use super::backends::Backends;
 use super::envoy::{self, EnvoyFilter};
 use super::gateway::{GatewayKind, GatewayProcess, PAGE_BODY};
 use super::nginx;
-use super::recipe::{block, front_server, replaced};
+use super::recipe::{front_server, replaced};
 
 const LUA_CODEC: &str = include_str!("../../../../contrib/lua/rlnode.lua");
 const LUA_CLIENT: &str = include_str!("../../../../contrib/lua/rlnode_nginx.lua");
@@ -231,8 +232,8 @@ impl Site {
                 STICK_TABLE.replace("PER_MINUTE", &backends.per_minute.to_string())
             }
             Self::HaproxySpoe => {
-                let blocks = ["frontend", "statuses", "headers"].map(|it| block(HAPROXY_PAGE, it));
-                let rules: String = blocks.into_iter().collect::<Result<_, _>>()?;
+                let names = ["frontend", "statuses", "headers"];
+                let rules = names.map(|name| block(HAPROXY_PAGE, "haproxy", name)).concat();
                 let backend = replaced(HAPROXY_BACKEND, "127.0.0.1:7482", &node.spoe.to_string())?;
                 replaced(&rules, "/usr/share/rlnode/haproxy/", "")? + &backend
             }
@@ -253,7 +254,7 @@ impl Site {
     ) -> Result<String, BenchError> {
         let mut site = ":8000 {\n reverse_proxy 127.0.0.1:8080\n}\n".to_owned();
         if self == Self::CaddyRecipe {
-            site = [block(CADDY_PAGE, "open")?, block(CADDY_PAGE, "site")?].concat();
+            site = ["open", "site"].map(|name| block(CADDY_PAGE, "caddyfile", name)).concat();
             site = replaced(&site, "import rlnode\n", &format!("import rlnode\n{CADDY_HEADERS}"))?;
             site = site.replace(":7479", &format!(":{}", free_tcp_port()?));
             site = replaced(&site, "127.0.0.1:7480", &node.http.to_string())?;

@@ -12,7 +12,7 @@ use testkit::{Config, Fixture, HttpConnection, Node, wait_until};
 
 use super::{LISTEN, address_of, program};
 use crate::clients::flood::assert_flood_is_limited;
-use crate::clients::proxy::{self, Proxy, replaced};
+use crate::clients::proxy::{Proxy, replaced};
 use crate::clients::site::{
     NO_HEADER, PER_HOST, assert_limits_by_host, assert_no_refusal_is_stored,
     assert_repeated_key_gains_nothing, assert_site_is_unchanged, assert_stall_is_brief,
@@ -30,7 +30,7 @@ const ADDRESS: &str = r#"                  - actions:
 
 #[track_caller]
 pub(super) fn block(language: &str, name: &str) -> &'static str {
-    proxy::block(PAGE, language, name)
+    markers::block(PAGE, language, name)
 }
 
 #[track_caller]
@@ -419,10 +419,10 @@ fn a_frozen_node_delays_briefly_and_envoy_counts_the_requests() {
         format!("{conf}admin: {{ address: {{ socket_address: {socket} }} }}")
     });
     assert_stall_is_brief(&envoy, &node);
-    let counter = "cluster.application.ratelimit.error";
+    let counter = markers::span(PAGE, "counter");
     let stats =
         HttpConnection::tcp(admin).expect("it listens").get("/stats?filter=ratelimit").text();
-    assert!(PAGE.contains(counter) && stats.contains(&format!("{counter}: 22\n")), "{stats}");
+    assert!(stats.contains(&format!("{counter}: 22\n")), "{stats}");
 }
 
 #[test]

@@ -258,9 +258,7 @@ fn a_frozen_node_delays_briefly_and_envoy_counts_the_requests() {
     let admin = Admin::new();
     let Some((proxy, node, _)) = &start_all(&config(), &[admin.edit()]) else { return };
     assert_stall_is_brief(proxy, node);
-    let counter = "http.front.ext_proc.failure_mode_allowed";
-    assert!(PAGE.contains(counter));
-    assert_eq!(admin.count(counter), 22);
+    assert_eq!(admin.count(markers::span(PAGE, "counter")), 22);
 }
 
 #[test]

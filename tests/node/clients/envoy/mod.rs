@@ -22,7 +22,7 @@ const LISTEN: &str = "envoy = \"127.0.0.1:0\"\n";
 
 #[track_caller]
 fn block(language: &str, name: &str) -> &'static str {
-    super::proxy::block(PAGE, language, name)
+    markers::block(PAGE, language, name)
 }
 
 /// Starts Envoy with `conf`, which has the documented addresses.

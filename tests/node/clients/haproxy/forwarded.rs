@@ -5,11 +5,12 @@ use std::io::{Read, Write};
 use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt;
 
+use markers::block;
 use testkit::time::PATIENCE;
 use testkit::{Config, Fixture, Response, Stopwatch, wait_until};
 
 use super::spoe::{FIRST_RULE, LAST_RULE, PAGE, start, start_all};
-use crate::clients::proxy::{Proxy, block, installed, replaced};
+use crate::clients::proxy::{Proxy, installed, replaced};
 use crate::clients::site::{RIGHT_PASSWORD, WRONG_PASSWORD, assert_only_a_body_counts};
 use crate::clients::{Application, policy, proxies};
 
@@ -157,7 +158,7 @@ fn a_token_goes_with_checks_and_reports() {
     std::fs::write(&file, TOKEN).expect("a file");
     std::fs::set_permissions(&file, Permissions::from_mode(0o600)).expect("its own file");
     let node = fixture.start();
-    let line = PAGE.split('`').find(|it| it.starts_with("set-var proc.")).expect("the line");
+    let line = markers::span(PAGE, "token");
     let global = format!("global\n    setenv RLNODE_TOKEN {TOKEN}\n    {line}\ndefaults\n");
     let proxy =
         start(&program, node.address("spoe"), &Application::start(), &[("defaults\n", &global)]);

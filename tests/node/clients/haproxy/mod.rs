@@ -41,6 +41,6 @@ const DENIAL: &str = "    http-request return status 429 hdr Retry-After %";
 
 /// Lines to put before [`DENIAL`], which make a frontend log the verdicts as `page` says.
 fn logging(page: &str) -> String {
-    let capture = super::proxy::block(page, "haproxy", "log");
+    let capture = markers::block(page, "haproxy", "log");
     format!("    log stderr format raw local0\n    option httplog\n{capture}")
 }

@@ -115,8 +115,6 @@ fn the_site_answers_as_before_and_each_request_counts_once() {
     assert_site_is_unchanged([&plain.proxy, &site.proxy], &application, (node, "spoe"), &visits);
     assert!(!site.proxy.log.text().contains("config"), "{}", site.proxy.log.text());
     assert!(site.proxy.log.wait_for("Server rlnode/node is DOWN", PATIENCE));
-    let command = "show table rlnode";
-    assert!(PAGE.contains(command));
-    let table = site.ask_admin(command);
+    let table = site.ask_admin(markers::span(PAGE, "show-table"));
     assert!(table.contains("127.0.0.1") && table.contains(" gpc0=8 "), "{table}");
 }

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use markers::block;
 use testkit::distant::DistantCluster;
 use testkit::fleet::HUNDRED_PER_HOUR;
 use testkit::time::{PATIENCE, pause};
@@ -16,9 +17,7 @@ use super::{
     logging,
 };
 use crate::clients::flood::{LIMIT, assert_flood_is_limited, await_turn, flood_during};
-use crate::clients::proxy::{
-    Proxy, assert_limits, assert_outage, block, config, installed, replaced,
-};
+use crate::clients::proxy::{Proxy, assert_limits, assert_outage, config, installed, replaced};
 use crate::clients::site::{PER_HOST, assert_no_refusal_is_stored, assert_stall_is_brief};
 use crate::clients::{Application, free_port, local_mode};
 

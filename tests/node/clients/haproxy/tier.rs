@@ -4,13 +4,14 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
 
+use markers::block;
 use testkit::process::finish;
 use testkit::time::PATIENCE;
 
 use super::spoe::start;
 use crate::clients::Application;
 use crate::clients::flood::{await_turn, flood_during};
-use crate::clients::proxy::{Proxy, block, installed, replaced};
+use crate::clients::proxy::{Proxy, installed, replaced};
 use crate::clients::tier::{PAGE, Tier};
 
 /// Starts HAProxy with the page's lines, after the replacements in `edits`.

@@ -1,5 +1,6 @@
 //! `docs/connect/recipes/nginx.md`.
 
+use markers::block;
 use testkit::time::PATIENCE;
 use testkit::{Config, HttpConnection, Node};
 
@@ -9,7 +10,7 @@ use super::{
 };
 use crate::clients::flood::assert_flood_is_limited;
 use crate::clients::proxy::{
-    LARGE_COST, Proxy, assert_deferred_request_passes, assert_limits, assert_outage, block, config,
+    LARGE_COST, Proxy, assert_deferred_request_passes, assert_limits, assert_outage, config,
     distant_cluster, fixture, replaced,
 };
 use crate::clients::site::{
@@ -252,15 +253,13 @@ fn nginx_asks_over_tls_and_a_refused_token_causes_no_outage() {
         (crate::access::manual::protected_node(), Application::start());
     let tls = block(PAGE, "nginx", "tls");
     let tls = tls.replace("/etc/nginx", &node.fixture().folder().to_string_lossy());
-    let (_, section) = PAGE.split_once("## A node on another host").expect("the section");
-    let rows = section.lines().filter(|it| it.starts_with("| `"));
-    let rows: Vec<Vec<_>> = rows.map(|it| it.split('`').collect()).collect();
+    let rows = markers::rows(PAGE, "tls-changes");
     let start = |token: &str| {
         // The first member of the tier has stopped.
         let members = [("server 127.0.0.1:1 down;", &*format!("server {};", node.http()))];
         let secured = tls.replace("TOKEN", token) + "proxy_pass https";
         let mut edits = Vec::from(members);
-        edits.extend(rows.iter().map(|row| (row[1], row[3])));
+        edits.extend(rows.iter().map(|row| (row[0].trim_matches('`'), row[1].trim_matches('`'))));
         edits.push(("proxy_pass https", &secured));
         start(&program, &recipe("127.0.0.1:1", &application, "", &edits))
     };

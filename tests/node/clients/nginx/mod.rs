@@ -19,11 +19,12 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use markers::block;
 use testkit::process::skip;
 use testkit::time::PATIENCE;
 use testkit::{Config, Node};
 
-use super::proxy::{LUA, Proxy, block, gateway_root, installed, replaced};
+use super::proxy::{LUA, Proxy, gateway_root, installed, replaced};
 use super::site::{NO_HEADER, RIGHT_PASSWORD, Visit, WRONG_PASSWORD, assert_site_is_unchanged};
 use super::{Application, free_port};
 

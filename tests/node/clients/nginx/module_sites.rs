@@ -1,11 +1,12 @@
 //! The sites that the manual builds with the module.
 
+use markers::{block, span};
 use testkit::{Config, HttpConnection, Node, free_port};
 
 use super::recipe::MODULE_PAGE;
 use super::recipe::Recipe::Module;
 use super::{ONE_WORKER, start, upstream};
-use crate::clients::proxy::{block, replaced};
+use crate::clients::proxy::replaced;
 use crate::clients::{Application, proxies};
 
 #[test]
@@ -72,9 +73,8 @@ fn verify_users(has_claimed_key: bool) {
 #[ignore = "needs real clients: scripts/clients"]
 fn no_host_header_lifts_the_limit_of_a_named_site() {
     let page = include_str!("../../../../docs/connect/recipes/moving.md");
-    let quoted = |start| page.split('`').find(|it| it.starts_with(start)).expect(start);
-    let limit = format!("[[limit]]\nname = 'shop'\nrate = '1/h'\n{}\n", quoted("attributes ="));
-    let lines = format!("server_name shop.example; {}", quoted("rlnode_attribute"));
+    let limit = format!("[[limit]]\nname = 'shop'\nrate = '1/h'\n{}\n", span(page, "condition"));
+    let lines = format!("server_name shop.example; {}", span(page, "directive"));
     let Some((proxy, _node, _application)) = Module.run(&Config::new(&limit), &lines, &[]) else {
         return;
     };

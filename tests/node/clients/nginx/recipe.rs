@@ -3,12 +3,13 @@
 use std::env;
 use std::path::{Path, PathBuf};
 
+use markers::block;
 use testkit::process::skip;
 use testkit::{Config, Node};
 
 use super::{ONE_WORKER, conf, conf_loading, program, start, upstream};
 use crate::clients::Application;
-use crate::clients::proxy::{Proxy, block, replaced};
+use crate::clients::proxy::{Proxy, replaced};
 
 pub(super) const MODULE_PAGE: &str =
     include_str!("../../../../docs/connect/recipes/nginx-module.md");

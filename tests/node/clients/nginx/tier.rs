@@ -5,6 +5,7 @@ use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
+use markers::block;
 use tempfile::TempDir;
 use testkit::log::Log;
 use testkit::process::{Background, skip};
@@ -15,7 +16,7 @@ use super::command;
 use super::module::ALL_WORKERS;
 use super::recipe::Recipe::Module;
 use crate::clients::Application;
-use crate::clients::proxy::{Proxy, block, gateway_root, replaced};
+use crate::clients::proxy::{Proxy, gateway_root, replaced};
 use crate::clients::tier::{PAGE, Tier};
 
 const GATEWAY_FILE: &str = include_str!("../../../../contrib/nginx/tier-gateway.conf");

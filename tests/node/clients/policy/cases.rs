@@ -29,8 +29,8 @@ pub(super) struct Case {
 
 pub(super) enum File {
     Text(&'static str),
-    /// The first file below this heading of the manual, with the rates of [`SCALED`].
-    Manual(&'static str),
+    /// A page and the name of a file in it, with the rates of [`SCALED`].
+    Manual(&'static str, &'static str),
 }
 
 /// Few requests reach these rates, and nothing refills during a test.
@@ -44,7 +44,9 @@ pub(super) const SCALED: [(&str, &str); 7] = [
     ("20/15m", "3/15m"),
 ];
 
-const LOGIN: File = File::Manual("### A login with failures and scanners");
+const COOKBOOK: &str = include_str!("../../../../docs/guide/cookbook.md");
+const OVERVIEW: &str = include_str!("../../../../docs/connect/recipes/README.md");
+const LOGIN: File = File::Manual(COOKBOOK, "policy-login");
 const VALUES: File = File::Text(
     "request.key = 'header:X-Api-Key'
     request.attributes = { session = 'cookie:sid', token = 'query:token', user = 'gateway' }
@@ -80,18 +82,18 @@ const EXEMPTIONS: File = File::Text(
 
 #[rustfmt::skip]
 pub(super) const CASES: &[Case] = &[
-    Case { name: "the recipes' example", needs: None, file: File::Manual("## A complete example"), rows: &[
+    Case { name: "the recipes' example", needs: None, file: File::Manual(OVERVIEW, "example"), rows: &[
         ("200*5 429", "GET /|X-Api-Key: alice"),
         ("200*6", "GET /"),
         ("200*4 429", "GET /|X-Api-Key: invented"),
     ] },
-    Case { name: "a public API", needs: None, file: File::Manual("### A public API"), rows: &[
+    Case { name: "a public API", needs: None, file: File::Manual(COOKBOOK, "policy-api"), rows: &[
         ("200*5 429", "GET /|Authorization: Bearer ann"),
         ("429", "GET /|Authorization: bEARER  ann|@0.2"),
         ("401*25 429", "GET /|Answer-Status: 401"),
         ("200", "GET /|Authorization: Bearer bob|@0.2"),
     ] },
-    Case { name: "a site under AI crawlers", needs: None, file: File::Manual("### A site under AI crawlers"), rows: &[
+    Case { name: "a site under AI crawlers", needs: None, file: File::Manual(COOKBOOK, "policy-crawlers"), rows: &[
         ("200*2 429", "GET /|User-Agent: Mozilla/5.0 (KHTML, like Gecko; GPTBot/1.2) =>"),
         ("429", "GET /|User-Agent: CCBot/2.0|@1.1"),
         ("200", "GET /robots.txt|User-Agent: CCBot/2.0"),

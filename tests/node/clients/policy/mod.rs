@@ -16,9 +16,7 @@ use self::cases::{CASES, File, SCALED};
 use self::gateways::Gateway;
 use super::Application;
 use super::proxy::Proxy;
-use super::site::OVERVIEW;
 
-const COOKBOOK: &str = include_str!("../../../../docs/guide/cookbook.md");
 const LISTENERS: &str = "spoe = '127.0.0.1:0'\nenvoy = '127.0.0.1:0'";
 
 /// Runs the table through the gateway that `start` puts between a node and an application.
@@ -72,11 +70,8 @@ pub(super) fn find_faults(
 fn reload(node: &Node, file: &File) {
     let policy = match file {
         File::Text(text) => (*text).to_owned(),
-        File::Manual(heading) => {
-            let pages = [COOKBOOK, OVERVIEW].concat();
-            let (_, section) = pages.split_once(heading).expect("the heading");
-            let text = section.split("```").nth(1).and_then(|it| it.strip_prefix("toml"));
-            let text = text.expect("a file").to_owned();
+        File::Manual(page, name) => {
+            let text = markers::block(page, "toml", name).to_owned();
             SCALED.iter().fold(text, |text, (rate, scaled)| text.replace(rate, scaled))
         }
     };

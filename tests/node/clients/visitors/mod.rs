@@ -87,12 +87,12 @@ impl Visitors {
         assert_eq!(with, without);
         assert!(node.metrics().sum("rlnode_decisions_total", &[("outcome", "shadow_denied")]) > 80);
 
-        let (_, section) = COOKBOOK.split_once("## Whole policies").expect("the section");
-        let policies: Vec<_> =
-            section.split("```").filter_map(|it| it.strip_prefix("toml\n")).collect();
+        let policies: Vec<_> = markers::blocks_in(COOKBOOK, "toml")
+            .filter(|block| block.marker.is_some_and(|name| name.starts_with("policy-")))
+            .collect();
         assert!(policies.len() >= 3);
         for policy in policies {
-            compare(policy);
+            compare(&policy.text);
         }
     }
 

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::thread;
 use std::time::Duration;
 
+use markers::block;
 use testkit::fleet::await_connected;
 use testkit::time::Stopwatch;
 use testkit::{Config, Fleet, Node, check};
@@ -13,13 +14,6 @@ use super::{CLUSTER, LOGINS, VOTERS, ask_leader, await_voters};
 const GUIDE: &str = include_str!("../../../../docs/guide/pacing.md");
 const WORKERS: usize = 5;
 const CALLS_EACH: usize = 30;
-
-/// The first file after this `heading` of the guide.
-fn recipe(heading: &str) -> &'static str {
-    let (_, section) = GUIDE.split_once(heading).expect("that heading");
-    let (_, rest) = section.split_once("```toml\n").expect("a file");
-    rest.split_once("```").expect("its end").0
-}
 
 /// Lets a worker at each of `sockets` ask for its turns, and returns the most that surely fall into one second.
 fn busiest_second(sockets: &[PathBuf]) -> usize {
@@ -47,14 +41,14 @@ fn busiest_second(sockets: &[PathBuf]) -> usize {
 
 #[test]
 fn workers_that_ask_one_node_get_at_most_fifty_turns_a_second() {
-    let node = Node::start(&Config::new(recipe("## Across processes")));
+    let node = Node::start(&Config::new(block(GUIDE, "toml", "processes")));
     let busiest = busiest_second(&vec![node.stream_path(); WORKERS]);
     assert!(busiest <= 50, "{busiest}");
 }
 
 #[test]
 fn workers_on_five_hosts_get_at_most_fifty_turns_a_second_from_an_exact_queue() {
-    let limits = format!("{VOTERS}{LOGINS}{}", recipe("## Across hosts"));
+    let limits = format!("{VOTERS}{LOGINS}{}", block(GUIDE, "toml", "hosts"));
     let nodes = Fleet::with(&["a", "b", "c", "d", "e"], CLUSTER, &limits).start();
     await_connected(&nodes);
     await_voters(&nodes);
