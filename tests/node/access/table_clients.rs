@@ -163,7 +163,7 @@ pub(super) fn for_all(test: impl Fn(&Node, &Client)) {
 
 /// The rights in a cell of the manual's table, for a file's `anonymous` and a caller's `own` rights.
 fn documented(client: &str, column: usize, anonymous: &str, own: &[Need]) -> Vec<Need> {
-    let rows = markers::rows(super::manual::PAGE, "rights");
+    let rows = markers::rows(manual::PAGE, "rights");
     let cells = rows.iter().find(|cells| cells[0].contains(client)).expect(client);
     let cell = cells[column].replace("`anonymous`", anonymous);
     let words = cell.split(|it: char| !it.is_alphabetic()).filter(|it| !it.is_empty());
