@@ -5,7 +5,7 @@
 //! |---|---|---|
 //! | `toml` | [`configurations`]: `rlnode validate` accepts it | nothing |
 //! | `sh`, `console` | [`commands`]: its subcommands and flags exist | nothing |
-//! | `console` | [`sessions`]: its commands print what it shows | a line in its page's set-up |
+//! | `console` | [`sessions`]: its commands print what it shows | a marker, and a line in its page's set-up |
 //!
 //! The tables of calls have their tests in `tests/cookbook`, and the recipes of gateways and
 //! clients in `tests/node/clients`.

@@ -10,6 +10,7 @@ pub(crate) struct Page {
     /// Relative to the repository.
     pub(crate) path: String,
     pub(crate) blocks: Vec<Block>,
+    markdown: String,
 }
 
 /// A fenced code block. It displays as its path and line.
@@ -17,8 +18,8 @@ pub(crate) struct Page {
 pub(crate) struct Block {
     path: String,
     line: usize,
-    /// The nearest heading above, without its `#`.
-    pub(crate) heading: String,
+    /// The name in its marker, or empty.
+    pub(crate) marker: String,
     pub(crate) language: String,
     pub(crate) text: String,
 }
@@ -46,41 +47,23 @@ impl Page {
     }
 
     pub(crate) fn parse(path: &str, markdown: &str) -> Self {
-        let mut blocks = Vec::new();
-        let mut heading = "";
-        let mut lines = markdown.lines().zip(1..);
-        while let Some((text, line)) = lines.next() {
-            if text.starts_with('#') {
-                heading = text.trim_start_matches(['#', ' ']);
-            }
-            // A block in a list or in a warning's box has the margin of its fence on every line.
-            let Some((margin, language)) = text.split_once("```") else { continue };
-            if !margin.chars().all(|it| matches!(it, ' ' | '>')) {
-                continue;
-            }
-            let code = lines.by_ref().map(|(text, _)| text.get(margin.len()..).unwrap_or(""));
-            let code = code.take_while(|text| *text != "```");
-            blocks.push(Block {
-                path: path.to_owned(),
-                line,
-                heading: heading.to_owned(),
-                language: language.to_owned(),
-                text: code.flat_map(|text| [text, "\n"]).collect(),
-            });
-        }
-        Self { path: path.to_owned(), blocks }
+        let blocks = markers::blocks(markdown).into_iter().map(|block| Block {
+            path: path.to_owned(),
+            line: block.line,
+            marker: block.marker.unwrap_or_default().to_owned(),
+            language: block.language.to_owned(),
+            text: block.text,
+        });
+        Self { path: path.to_owned(), blocks: blocks.collect(), markdown: markdown.to_owned() }
     }
 
     pub(crate) fn blocks_in(&self, language: &str) -> impl Iterator<Item = &Block> {
         self.blocks.iter().filter(move |block| block.language == language)
     }
 
-    /// The text of the first block in `language` under `heading`.
     #[track_caller]
-    pub(crate) fn code(&self, heading: &str, language: &str) -> String {
-        let block = self.blocks_in(language).find(|block| block.heading == heading);
-        let Some(block) = block else { panic!("{}: no `{language}` under `{heading}`", self.path) };
-        block.text.clone()
+    pub(crate) fn code(&self, language: &str, name: &str) -> &'static str {
+        markers::block(&self.markdown, language, name)
     }
 }
 
@@ -123,11 +106,10 @@ pub(crate) const REPOSITORY: &str = env!("CARGO_MANIFEST_DIR");
 
 #[test]
 fn reads_a_session_in_a_list() {
-    let markdown =
-        "## Task\n1. Run:\n\n   ```console\n   $ a \\\n     b\n   # c\n\n   $ d\n   ```\n";
+    let markdown = "1. Run:\n\n   <!--test:task-->\n   ```console\n   $ a \\\n     b\n   # c\n\n   $ d\n   ```\n";
     let page = Page::parse("a.md", markdown);
     let [block] = &page.blocks[..] else { panic!("{page:?}") };
-    assert_eq!(format!("{block} {}", block.heading), "a.md:4 Task");
+    assert_eq!(format!("{block} {}", block.marker), "a.md:4 task");
     let step = |command: &str, shown: &str| Step { command: command.into(), shown: shown.into() };
     assert_eq!(block.steps(), [step("a \\\n  b\n", "# c\n\n"), step("d\n", "")]);
 }

@@ -8,6 +8,7 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use markers::{block, blocks_in, span};
 use rustix::process::{Pid, Signal, kill_process_group};
 use tempfile::TempDir;
 use testkit::log::Log;
@@ -27,15 +28,14 @@ const INSTALL: &str = "cargo install --locked --path . && ";
 #[test]
 fn the_commands_print_what_the_readme_shows() {
     let Some(host) = Host::open() else { return };
-    let first_node = host.start_nodes("Start", 1);
-    host.follow(README, "Start");
+    let first_node = host.start_nodes("one-node", 1);
+    host.follow(README, "one-node-checks");
     // Otherwise it would answer a later command that lacks an address.
     drop(first_node);
 
-    let _cluster = host.start_nodes("Three nodes", 3);
-    host.follow(README, "Three nodes");
-    let page =
-        section(README, "Three nodes").split('`').find(|it| it.starts_with("http://")).unwrap();
+    let _cluster = host.start_nodes("three-nodes", 3);
+    host.follow(README, "three-nodes-checks");
+    let page = span(README, "live-page");
     let ended = finish(host.shell(&format!("curl --silent --fail {page}")));
     assert!(ended.stdout.contains("<title>"), "{page}: {ended:?}");
 }
@@ -43,10 +43,10 @@ fn the_commands_print_what_the_readme_shows() {
 #[test]
 fn each_key_has_its_bucket_as_how_it_works_shows() {
     let Some(host) = Host::open() else { return };
-    let file = block(HOW_IT_WORKS, "Keys and limits", "toml");
+    let file = block(HOW_IT_WORKS, "toml", "file");
     fs::write(host.folder.path().join("cluster.toml"), file).unwrap();
-    let _node = host.start_nodes("Start", 1);
-    host.follow(HOW_IT_WORKS, "Keys and limits");
+    let _node = host.start_nodes("one-node", 1);
+    host.follow(HOW_IT_WORKS, "keys");
 }
 
 #[test]
@@ -56,9 +56,8 @@ fn explain_prints_what_the_guides_show_for_the_file_of_init() {
     let ended = run_in(folder.path(), &["init", "--limit", "100/min", "--peer", peers]);
     assert_eq!(ended.code, Some(0), "{ended:?}");
     for page in [HOW_IT_WORKS, BEFORE_PRODUCTION] {
-        let steps: Vec<_> = page
-            .split("```")
-            .filter_map(|part| part.strip_prefix("console\n$ rlnode "))
+        let steps: Vec<_> = blocks_in(page, "console")
+            .filter_map(|block| block.text.strip_prefix("$ rlnode ").map(str::to_owned))
             .filter(|step| step.starts_with("explain "))
             .collect();
         assert!(!steps.is_empty(), "a page no longer shows `rlnode explain`");
@@ -104,26 +103,26 @@ impl Host {
         command
     }
 
-    /// Runs the `sh` block of a README section, and waits until `count` nodes are ready.
-    fn start_nodes(&self, heading: &str, count: usize) -> Terminal {
+    /// Runs the README's `sh` block `name`, and waits until `count` nodes are ready.
+    fn start_nodes(&self, name: &str, count: usize) -> Terminal {
         // Cargo has built the program already.
-        let script = block(README, heading, "sh").replace(INSTALL, "");
+        let script = block(README, "sh", name).replace(INSTALL, "");
         let mut command = self.shell(&format!("{script}wait"));
         command.process_group(0).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
         let mut shell = Background(command.spawn().expect("a shell"));
         let log = Log::read(shell.0.stderr.take().expect("it is piped"));
         let mut terminal = Terminal(shell);
         wait_until("the nodes to log `ready`", PATIENCE, || {
-            assert!(!terminal.0.has_ended(), "{heading}: {}", log.text());
+            assert!(!terminal.0.has_ended(), "{name}: {}", log.text());
             log.count("ready node=") == count
         });
         terminal
     }
 
-    /// Runs each command of a section's `console` block, and expects what the block shows. A reader
+    /// Runs each command of the `console` block `name`, and expects what the block shows. A reader
     /// types more slowly than usage replicates, so a command that only reads may wait for that.
-    fn follow(&self, page: &'static str, heading: &str) {
-        for step in block(page, heading, "console").split("$ ").skip(1) {
+    fn follow(&self, page: &str, name: &str) {
+        for step in block(page, "console", name).split("$ ").skip(1) {
             let (command, shown) = step.split_once('\n').expect("a whole line");
             let only_reads = command.contains("--op peek") || command.starts_with("rlnode status");
             wait_until(&format!("`{command}` to print:\n{shown}"), PATIENCE, || {
@@ -145,18 +144,6 @@ impl Drop for Terminal {
         // An error means that all of them have exited.
         let _ = kill_process_group(Pid::from_child(&self.0.0), Signal::KILL);
     }
-}
-
-fn section(page: &'static str, heading: &str) -> &'static str {
-    page.split("\n## ").find(|section| section.starts_with(heading)).expect(heading)
-}
-
-/// The first code block of `language` in a section.
-fn block(page: &'static str, heading: &str, language: &str) -> &'static str {
-    section(page, heading)
-        .split("```")
-        .find_map(|part| part.strip_prefix(language))
-        .expect(language)
 }
 
 /// Times follow the first semicolon of a line, and `...` stands for output that is left out.

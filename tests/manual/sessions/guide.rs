@@ -10,7 +10,7 @@ use crate::output::Leeway;
 
 pub(super) fn before_production(reader: &mut Reader) {
     let planned = initialised(&FIVE);
-    reader.follow_with("Checklist", &planned, Leeway::NONE);
+    reader.follow_with("checklist", &planned, Leeway::NONE);
 
     let guesses = r#"
         [[limit]]
@@ -25,38 +25,38 @@ pub(super) fn before_production(reader: &mut Reader) {
     let mut nodes = fleet.start();
     let terminal = Terminal::at(&nodes[0]);
     send(&nodes[0], &check("POST /login", "KEY").with_attribute(b"ip", b"192.0.2.7"), 1, 1);
-    reader.follow("When a visitor asks about a 429", &terminal);
+    reader.follow("visitor", &terminal);
 
     crash_last(&mut nodes);
-    reader.follow("A node is dead", &terminal);
+    reader.follow("dead-node", &terminal);
 
     // A node cannot tell a cut from the death of all its peers.
     drop(nodes);
     let lone = fleet.spawn("edge-5").await_ready();
-    reader.follow("A host is cut off", &Terminal::at(&lone));
+    reader.follow("partition", &Terminal::at(&lone));
 }
 
 pub(super) fn exact(reader: &mut Reader) {
-    let tables = reader.page.code("Setting it up", "toml").replace("/var/lib/rlnode/", "{node}-");
+    let tables = reader.page.code("toml", "file").replace("/var/lib/rlnode/", "{node}-");
     let fleet = fleet("rlnode", &THREE, &tables);
     let nodes = fleet.start();
     let terminal = Terminal::at(&nodes[0]);
     // Any voter may win the election, in any term.
-    reader.follow_with("Setting it up", &terminal, Leeway::any(&["leader", "follower", "1"]));
-    reader.follow("When the voters' table fills", &terminal);
-    reader.follow("The voters' probe", &terminal);
+    reader.follow_with("voters", &terminal, Leeway::any(&["leader", "follower", "1"]));
+    reader.follow("full-table", &terminal);
+    reader.follow("probe", &terminal);
 
     terminal.prepare(r#"sed 's/"login"/"sign-in"/' cluster.toml > new.toml"#);
-    reader.follow_with("Changing a limit", &terminal, Leeway::NONE);
+    reader.follow_with("change", &terminal, Leeway::NONE);
 }
 
 pub(super) fn how_it_works(reader: &mut Reader) {
-    let node = Node::start(&Config::new(&reader.page.code("Keys and limits", "toml")));
-    reader.follow("Keys and limits", &Terminal::at(&node));
+    let node = Node::start(&Config::new(reader.page.code("toml", "file")));
+    reader.follow("keys", &Terminal::at(&node));
 
     let planned = initialised(&FIVE);
-    for heading in ["The overdraft", "A cut", "An overload"] {
-        reader.follow_with(heading, &planned, Leeway::NONE);
+    for marker in ["overdraft", "partition", "overload"] {
+        reader.follow_with(marker, &planned, Leeway::NONE);
     }
 
     let fleet = fleet("rlnode", &FIVE, PER_KEY);
@@ -64,21 +64,21 @@ pub(super) fn how_it_works(reader: &mut Reader) {
     let terminal = Terminal::at(&nodes[0]);
     crash_last(&mut nodes);
     nodes.iter().for_each(|node| await_reachable(node, 4));
-    reader.follow_step("A dead node", "rlnode check", &terminal, Leeway::LIVE);
+    reader.follow_step("dead-node", "rlnode check", &terminal, Leeway::LIVE);
     // This saves the ten seconds of `forget_after`.
     terminal.prepare("rlnode node forget edge-5");
-    reader.follow("A dead node", &terminal);
+    reader.follow("dead-node", &terminal);
 }
 
 pub(super) fn lockouts(reader: &mut Reader) {
-    let node = Node::start(&Config::new(&reader.page.code("Steps", "toml")));
+    let node = Node::start(&Config::new(reader.page.code("toml", "file")));
     send(&node, &check("POST /code", "ann"), 3, 1);
-    reader.follow("During a block", &Terminal::at(&node));
+    reader.follow("blocked", &Terminal::at(&node));
 }
 
 pub(super) fn policies(reader: &mut Reader) {
     let terminal = Terminal::without_node();
-    terminal.write("cluster.toml", &reader.page.code("Name the values", "toml"));
-    reader.follow_with("Try a request", &terminal, Leeway::NONE);
-    reader.follow_with("Ambiguous requests", &terminal, Leeway::NONE);
+    terminal.write("cluster.toml", reader.page.code("toml", "file"));
+    reader.follow_with("request", &terminal, Leeway::NONE);
+    reader.follow_with("ambiguous", &terminal, Leeway::NONE);
 }

@@ -11,25 +11,25 @@ use crate::output::Leeway;
 
 pub(super) fn cluster(reader: &mut Reader) {
     let planned = initialised(&THREE);
-    reader.follow_with("Certificates", &planned, Leeway::NONE);
-    reader.follow_step("Sampling", "rlnode explain", &planned, Leeway::NONE);
-    reader.follow_with("What a limit costs", &planned, Leeway::NONE);
+    reader.follow_with("certificates", &planned, Leeway::NONE);
+    reader.follow_step("sampling", "rlnode explain", &planned, Leeway::NONE);
+    reader.follow_with("cost", &planned, Leeway::NONE);
 
     let fleet = fleet("rlnode", &THREE, PER_KEY);
     let mut nodes = fleet.start();
     let terminal = Terminal::at(&nodes[0]);
-    reader.follow("Freshness", &terminal);
+    reader.follow("freshness", &terminal);
     // A link is up before its first comparison of clocks has returned.
     let skews = || nodes[0].metrics().text().matches("peer_clock_skew_seconds{").count();
     wait_until("both clocks are compared", PATIENCE, || skews() == 2);
     // Both sessions show measurements, which a busy machine raises.
-    reader.follow_with("Wall clocks", &terminal, Leeway::any(&["0.0"]));
-    reader.follow_with("Too much traffic", &terminal, Leeway::any(&["0.0"]));
+    reader.follow_with("clocks", &terminal, Leeway::any(&["0.0"]));
+    reader.follow_with("traffic", &terminal, Leeway::any(&["0.0"]));
 
     crash_last(&mut nodes);
     // The hash of the key decides which member has the hundredth unit.
-    reader.follow_with("Partitions", &terminal, Leeway::about(&["66"]));
-    reader.follow("Forgetting a member", &terminal);
+    reader.follow_with("partition", &terminal, Leeway::about(&["66"]));
+    reader.follow("forget", &terminal);
 }
 
 pub(super) fn monitoring(reader: &mut Reader) {
@@ -50,21 +50,20 @@ pub(super) fn monitoring(reader: &mut Reader) {
     send(&nodes[0], &check("/", "bob").with_cost(30), 3, 0);
     send(&nodes[1], &check("/", "alice").with_cost(10), 10, 0);
     send(&nodes[1], &check("/", "alice").with_cost(100), 0, 2);
-    for heading in ["Who is denied", "Who spends the most", "Keys can be secrets"] {
-        reader.follow(heading, &terminal);
+    for marker in ["denied", "spenders", "secrets"] {
+        reader.follow(marker, &terminal);
     }
 
     crash_last(&mut nodes);
-    // The first session has the text, and the second the JSON.
-    reader.follow("The fleet", &terminal);
-    reader.follow("The fleet", &terminal);
+    reader.follow("fleet", &terminal);
+    reader.follow("fleet-json", &terminal);
 
     let node = Node::start(&Config::new(&limits));
     for key in 0..120 {
         send(&node, &check("/account", &key.to_string()), 1, 0);
     }
     let terminal = Terminal::at(&node).alias(" a:", format!(" {}:", node.fixture().node()));
-    reader.follow("Rules that cannot work", &terminal);
+    reader.follow("broken-rule", &terminal);
 }
 
 pub(super) fn procedures(reader: &mut Reader) {
@@ -72,28 +71,28 @@ pub(super) fn procedures(reader: &mut Reader) {
     let mut nodes = fleet.start();
     let terminal = Terminal::at(&nodes[0]);
     terminal.prepare("sed 's|100/min|200/min|' cluster.toml > cluster.new");
-    reader.follow_with("Change a limit", &terminal, Leeway::NONE);
+    reader.follow_with("change", &terminal, Leeway::NONE);
     // The count depends on the order in which the members have started.
-    reader.follow_with("Procedures", &terminal, Leeway::any(&["1", "reconnection"]));
-    follow_restart(reader, "Rolling restart", &mut nodes[0]);
+    reader.follow_with("status", &terminal, Leeway::any(&["1", "reconnection"]));
+    follow_restart(reader, "restart", &mut nodes[0]);
 }
 
 pub(super) fn restart(reader: &mut Reader) {
     let fleet = fleet("rlnode", &THREE, PER_KEY);
     let mut nodes = fleet.start();
-    follow_restart(reader, "Restarting without a gap", &mut nodes[0]);
+    follow_restart(reader, "restart", &mut nodes[0]);
 
     // This file has its rate in line 9, as the page's has.
     let mut node = Node::start(&Config::new(PER_KEY));
     Terminal::at(&node).prepare("sed -i 's|100/min|100/dya|' cluster.toml");
-    follow_restart(reader, "If the restart fails", &mut node);
+    follow_restart(reader, "failed-restart", &mut node);
 }
 
 /// The test kit runs this command, because it must learn of the new process to end it later.
 #[track_caller]
-fn follow_restart(reader: &mut Reader, heading: &str, node: &mut Node) {
+fn follow_restart(reader: &mut Reader, marker: &str, node: &mut Node) {
     let folder = node.fixture().folder().display().to_string();
-    reader.expect(heading, "rlnode restart\n", Leeway::any(&["5447"]), |_| {
+    reader.expect(marker, "rlnode restart\n", Leeway::any(&["5447"]), |_| {
         let ended = node.try_restart();
         (ended.stdout + &ended.stderr).replace(&folder, ".")
     });
@@ -103,33 +102,33 @@ pub(super) fn troubleshooting(reader: &mut Reader) {
     let fleet = fleet("rlnode", &THREE, &format!("{PER_KEY}{LOGIN}"));
     let mut nodes = vec![fleet.spawn("edge-1").await_ready()];
     let terminal = Terminal::at(&nodes[0]);
-    reader.follow("The node reaches no other host", &terminal);
+    reader.follow("alone", &terminal);
 
     nodes.extend([fleet.spawn("edge-2"), fleet.spawn("edge-3")].map(Node::await_ready));
     await_connected(&nodes);
     send(&nodes[0], &check("POST /login", "alice"), 5, 2);
-    reader.follow("Unexpected decisions", &terminal);
+    reader.follow("unexpected", &terminal);
     // The bucket must not fill up while the demand ebbs away.
     send(&nodes[0], &check("/", "alice"), 40, 0);
-    reader.follow_with("Explaining a decision", &terminal, Leeway::any(&["94", "32", "3"]));
-    reader.follow("Finding a past denial", &terminal);
+    reader.follow_with("decision", &terminal, Leeway::any(&["94", "32", "3"]));
+    reader.follow("past-denial", &terminal);
 
     crash_last(&mut nodes);
-    reader.follow("Troubleshooting", &terminal);
+    reader.follow("fleet", &terminal);
 
     // The third node returns with the certificates of another authority.
     terminal.prepare("rlnode cert init --force && rlnode cert issue --force --node edge-3");
     let stranger = fleet.spawn("edge-3");
     let at_stranger = Terminal::beside(stranger.fixture());
-    reader.follow_with("The node stays `starting`", &at_stranger, Leeway::any(&["8"]));
-    reader.follow_with("Refused peers", &terminal, Leeway::any(&["4"]));
-    reader.follow("Slow clients", &terminal);
+    reader.follow_with("starting", &at_stranger, Leeway::any(&["8"]));
+    reader.follow_with("refused-peers", &terminal, Leeway::any(&["4"]));
+    reader.follow("slow-clients", &terminal);
 
     let elsewhere = Terminal::without_node()
         .alias("127.0.0.1:7400", nodes[0].udp())
         .alias("127.0.0.1:7480", format!("127.0.0.1:{}", free_port()));
     let same_port = Config::new(PER_KEY).listen(&format!("udp = \"{}\"", nodes[0].udp()));
     elsewhere.write("cluster.toml", &same_port.text());
-    reader.follow_with("The node does not start", &elsewhere, Leeway::any(&["5023"]));
-    reader.follow("The node does not answer", &elsewhere);
+    reader.follow_with("no-start", &elsewhere, Leeway::any(&["5023"]));
+    reader.follow("no-answer", &elsewhere);
 }

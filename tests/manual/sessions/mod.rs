@@ -61,14 +61,14 @@ const RUN_ELSEWHERE: [(&str, &str); 5] = [
     ("docs/guide/reservations.md", "tests/cookbook/commands.rs"),
 ];
 
-/// The page and heading of each session that no test runs, and the reason.
+/// The page and marker of each session that no test runs, and the reason.
 const NOT_RUN: [(&str, &str, &str); 6] = [
-    ("docs/connect/middleware.md", "Responses", "needs an application with a middleware"),
-    ("docs/connect/recipes/README.md", "A complete example", "needs a gateway on port 80"),
-    ("docs/guide/before-production.md", "The nodes are overloaded", "needs an overload"),
-    ("docs/guide/login.md", "At the gateway", "needs a gateway on port 80, and sudo"),
-    ("docs/operate/cluster.md", "Sampling", "its `rlnode status` needs an overload"),
-    ("docs/operate/troubleshooting.md", "Checks go unanswered", "needs an overload"),
+    ("docs/connect/middleware.md", "response", "needs an application with a middleware"),
+    ("docs/connect/recipes/README.md", "flood", "needs a gateway on port 80"),
+    ("docs/guide/before-production.md", "overload", "needs an overload"),
+    ("docs/guide/login.md", "guesses", "needs a gateway on port 80, and sudo"),
+    ("docs/operate/cluster.md", "sampling-status", "its `rlnode status` needs an overload"),
+    ("docs/operate/troubleshooting.md", "overload", "needs an overload"),
 ];
 
 fn follow_page(path: &str, set_up: fn(&mut Reader)) {
@@ -88,9 +88,12 @@ fn follow_page(path: &str, set_up: fn(&mut Reader)) {
 /// Asserts that the page's `unread` sessions are exactly those in [`NOT_RUN`].
 #[track_caller]
 fn assert_excused<'a>(page: &str, unread: impl Iterator<Item = &'a Block>) {
-    let unread: Vec<_> = unread.map(|block| block.heading.as_str()).collect();
+    let unread: Vec<_> = unread.map(|block| block.marker.as_str()).collect();
     let excused: Vec<_> = NOT_RUN.iter().filter(|it| it.0 == page).map(|it| it.1).collect();
-    assert_eq!(unread, excused, "{page}: follow each session in a set-up, or add it to `NOT_RUN`");
+    assert_eq!(
+        unread, excused,
+        "{page}: follow each session by its marker, or add it to `NOT_RUN`"
+    );
 }
 
 #[test]
@@ -110,6 +113,6 @@ fn no_page_has_a_forgotten_session() {
 #[test]
 #[should_panic(expected = "a.md: follow each session")]
 fn finds_a_forgotten_session() {
-    let page = Page::parse("a.md", "## New\n```console\n$ rlnode status\n```\n");
+    let page = Page::parse("a.md", "```console\n$ rlnode status\n```\n");
     assert_excused(&page.path, page.blocks_in("console"));
 }

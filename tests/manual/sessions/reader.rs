@@ -27,31 +27,31 @@ impl Reader {
         self.unread.chunk_by(|a, b| a.0 == b.0).map(|steps| &steps[0].0)
     }
 
-    /// Runs the rest of the next session under `heading`.
+    /// Runs the rest of the session with this `marker`.
     #[track_caller]
-    pub(super) fn follow(&mut self, heading: &str, terminal: &Terminal) {
-        self.follow_with(heading, terminal, Leeway::LIVE);
+    pub(super) fn follow(&mut self, marker: &str, terminal: &Terminal) {
+        self.follow_with(marker, terminal, Leeway::LIVE);
     }
 
     /// Like [`Self::follow`], for a session in which more or less may differ.
     #[track_caller]
-    pub(super) fn follow_with(&mut self, heading: &str, terminal: &Terminal, leeway: Leeway) {
-        let session = self.unread[self.position(heading, "")].0.clone();
+    pub(super) fn follow_with(&mut self, marker: &str, terminal: &Terminal, leeway: Leeway) {
+        let session = self.unread[self.position(marker, "")].0.clone();
         while self.unread().any(|block| *block == session) {
-            self.follow_step(heading, "", terminal, leeway);
+            self.follow_step(marker, "", terminal, leeway);
         }
     }
 
-    /// Runs only the next step under `heading` whose command begins with `start`.
+    /// Runs only the next step of that session whose command begins with `start`.
     #[track_caller]
     pub(super) fn follow_step(
         &mut self,
-        heading: &str,
+        marker: &str,
         start: &str,
         terminal: &Terminal,
         leeway: Leeway,
     ) {
-        self.expect(heading, start, leeway, |command| terminal.run(command));
+        self.expect(marker, start, leeway, |command| terminal.run(command));
     }
 
     /// Like [`Self::follow_step`], for a command that no terminal can run, because it leaves a node
@@ -59,12 +59,12 @@ impl Reader {
     #[track_caller]
     pub(super) fn expect(
         &mut self,
-        heading: &str,
+        marker: &str,
         start: &str,
         leeway: Leeway,
         mut run: impl FnMut(&str) -> String,
     ) {
-        let (block, Step { command, shown }) = self.unread.remove(self.position(heading, start));
+        let (block, Step { command, shown }) = self.unread.remove(self.position(marker, start));
         // A reader types more slowly than a cluster settles, so a command that only reads may wait.
         let only_reads = READS.iter().any(|it| command.contains(it));
         let stopwatch = Stopwatch::start();
@@ -78,11 +78,11 @@ impl Reader {
     }
 
     #[track_caller]
-    fn position(&self, heading: &str, start: &str) -> usize {
+    fn position(&self, marker: &str, start: &str) -> usize {
         let is_wanted =
-            |it: &(Block, Step)| it.0.heading == heading && it.1.command.starts_with(start);
+            |it: &(Block, Step)| it.0.marker == marker && it.1.command.starts_with(start);
         let Some(position) = self.unread.iter().position(is_wanted) else {
-            panic!("{}: no `$ {start}` is left under `{heading}`", self.page.path)
+            panic!("{}: no `$ {start}` is left in `{marker}`", self.page.path)
         };
         position
     }
@@ -95,6 +95,6 @@ const READS: [&str; 6] =
 #[test]
 #[should_panic(expected = "a.md:2: $ echo denied")]
 fn finds_a_step_that_prints_something_else() {
-    let markdown = "## Task\n```console\n$ echo done\ndone\n$ echo denied\nallowed\n```\n";
-    Reader::new(Page::parse("a.md", markdown)).follow("Task", &Terminal::without_node());
+    let markdown = "<!--test:task-->\n```console\n$ echo done\ndone\n$ echo denied\nallowed\n```\n";
+    Reader::new(Page::parse("a.md", markdown)).follow("task", &Terminal::without_node());
 }

@@ -66,7 +66,8 @@ fn window_edge_shows_the_admissions_of_each_algorithm() {
         assert_eq!(of_it[0][1..6].join(" "), figures, "{name}:\n{text}");
     }
     assert_eq!(printed(&[]), text, "`window-edge` is the default");
-    assert!(MANUAL.contains(&text), "docs/tools/compare.md shows something else:\n{text}");
+    let session = format!("$ rlnode compare --traffic window-edge\n{text}");
+    assert_eq!(markers::block(MANUAL, "console", "window-edge"), session);
 }
 
 #[test]

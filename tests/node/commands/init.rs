@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use markers::{block, rows};
 use testkit::{run, run_in};
 
 const ACCURACY: &str = include_str!("../../../docs/reference/accuracy.md");
@@ -47,17 +48,16 @@ fn the_guide_shows_the_settings_that_init_writes() {
         let bare = lines.map(|line| line.split('#').next().unwrap().trim().to_owned());
         bare.filter(|line| !line.is_empty()).collect()
     };
-    let (_, block) = EDGE_HOSTS.split_once("# In cluster.toml").unwrap();
-    let (shown, _) = block.split_once("# add everything below").unwrap();
+    let file = block(EDGE_HOSTS, "toml", "In cluster.toml");
+    let (shown, _) = file.split_once("# add everything below").unwrap();
     assert_eq!(settings(shown), settings(&written("100/min", 5)));
 }
 
 #[test]
 fn the_manual_has_the_figures_of_explain() {
     let folder = tempfile::tempdir().unwrap();
-    let table = ACCURACY.split("\n\n").find(|it| it.starts_with("| members | `overdraft`"));
-    for row in table.expect("the table").replace(',', "").lines().skip(2) {
-        let cells: Vec<_> = row.trim_matches('|').split('|').map(str::trim).collect();
+    for row in rows(ACCURACY, "fleets") {
+        let cells: Vec<_> = row.iter().map(|cell| cell.replace(',', "")).collect();
         let [members, overdraft, price, late_price, wait, ceiling] = cells.try_into().unwrap();
         let text = written("100/min", members.parse().unwrap());
         fs::write(folder.path().join("cluster.toml"), text).unwrap();
@@ -101,26 +101,23 @@ fn the_table_of_modes_has_the_figures_of_explain() {
     let exact =
         "exact = true\n[exact]\nvoters = [\"edge-1\", \"edge-2\", \"edge-3\"]\ndir = \"votes\"\n";
     let modes = ["", "overdraft = 8\n", "overdraft = 0\n", exact];
-    let table = CHOOSING.split("\n\n").find(|it| it.starts_with("| mode |"));
-    let rows: Vec<_> = table.expect("the table").lines().skip(2).collect();
+    let rows = rows(CHOOSING, "modes");
     assert_eq!(rows.len(), modes.len());
     for (row, mode) in rows.into_iter().zip(modes) {
-        let cells: Vec<_> = row.trim_matches('|').split('|').map(str::trim).collect();
         let output = explained(mode);
         // An exact limit has no such line, because no attack gains anything.
         let excess =
             output.split_once("  worst found:").map_or(0, |(_, rest)| leading_number(rest));
-        assert_eq!(leading_number(cells[2]), BURST + excess, "{row}\n{output}");
+        assert_eq!(leading_number(row[2]), BURST + excess, "{row:?}\n{output}");
         let (_, at_most) = output.split_once("\n  worst case ").expect("the line `worst case`");
-        assert_eq!(leading_number(cells[3]), leading_number(at_most), "{row}\n{output}");
+        assert_eq!(leading_number(row[3]), leading_number(at_most), "{row:?}\n{output}");
     }
 }
 
 #[test]
 fn the_guide_shows_the_lines_that_explain_prints() {
     let command = "$ rlnode explain per-key --config cluster.toml\n";
-    let (_, rest) = CHOOSING.split_once(command).expect("the example");
-    let (shown, _) = rest.split_once("```").expect("the end of the example");
+    let shown = block(CHOOSING, "console", "explain").strip_prefix(command).expect(command);
     let output = explained("");
     for line in shown.lines().filter(|line| *line != "...") {
         assert!(output.lines().any(|printed| printed == line), "no `{line}` in {output}");

@@ -384,9 +384,8 @@ fn the_manual_documents_every_setting_and_no_other() {
 
 #[test]
 fn the_examples_of_the_manual_are_accepted() {
-    let blocks = MANUAL.split("```toml\n").skip(1).filter_map(|rest| rest.split("```").next());
     let mut count = 0;
-    for block in blocks {
+    for block in markers::blocks_in(MANUAL, "toml").map(|block| block.text) {
         let whole = if block.contains("[[limit]]") { "" } else { ONE_LIMIT };
         // The example for one laptop has its addresses in `[node.NAME]` tables, so parse as its
         // node `a`.

@@ -19,14 +19,10 @@ use tower::ServiceExt;
 const MANUAL: &str = include_str!("../../../../../docs/reference/http.md");
 const CONTRACT: &str = include_str!("../../../../../docs/openapi.json");
 
-/// The names in backticks at the start of the rows under `heading`, up to the next heading.
-fn documented(heading: &str) -> SortedSet<String> {
-    let (_, rest) = MANUAL.split_once(&format!("\n{heading}\n")).expect(heading);
-    rest.lines()
-        .take_while(|line| !line.starts_with('#'))
-        .filter_map(|line| line.strip_prefix("| `")?.split('`').next())
-        .map(ToOwned::to_owned)
-        .collect()
+/// The first name in backticks in each row of the manual's `table`.
+fn documented(table: &str) -> SortedSet<String> {
+    let rows = markers::rows(MANUAL, table);
+    rows.iter().filter_map(|row| row[0].split('`').nth(1)).map(ToOwned::to_owned).collect()
 }
 
 /// The full path of every field of the contract's schema `name`, after `prefix`. Paths that start
@@ -135,7 +131,7 @@ async fn get(node: &Arc<Node>, path: &str) -> (HeaderMap, Value) {
 fn every_field_of_a_request_is_documented_and_no_other() {
     let error = check::parse_body(br#"{"?":0}"#).expect_err("no field").to_string();
     let (_, taken) = error.split_once("expected one of ").expect("a list of fields");
-    assert_eq!(documented("### Request fields"), quoted(taken));
+    assert_eq!(documented("request-fields"), quoted(taken));
 }
 
 #[test]
@@ -161,7 +157,7 @@ fn every_parameter_of_a_gateway_is_documented_and_no_other() {
     let error = parse_forwarded("?=0", &HeaderMap::new()).expect_err("no parameter").to_string();
     let (_, taken) = error.split_once("expected ").expect("a list of parameters");
     let taken = taken.replace(" and ", ", ").split(", ").map(ToOwned::to_owned).collect();
-    assert_eq!(documented("### Query parameters"), taken);
+    assert_eq!(documented("query-parameters"), taken);
 }
 
 #[tokio::test]
@@ -189,14 +185,14 @@ async fn every_header_and_field_of_a_denial_is_documented() {
     let (headers, problem) = get(&node, "/v1/auth?key=a").await;
     let general = [header::CONTENT_TYPE, header::CONTENT_LENGTH, header::CACHE_CONTROL];
     let given = headers.keys().filter(|name| !general.contains(name)).map(HeaderName::to_string);
-    assert_eq!(documented("### Response headers"), given.collect());
+    assert_eq!(documented("response-headers"), given.collect());
 
     let mut fields = SortedSet::new();
     members(&problem, "", false, &mut fields);
     assert!(fields.len() > 4, "{problem}");
-    let (_, rest) = MANUAL.split_once("### The body of a denial").expect("its section");
-    let section = rest.split("\n#").next().unwrap_or_default();
-    let missing: Vec<_> = fields.difference(&quoted(section)).cloned().collect();
+    let paragraph = MANUAL.split("\n\n").find(|it| it.contains("`violated-policies`"));
+    let named = quoted(paragraph.expect("the manual names that field"));
+    let missing: Vec<_> = fields.difference(&named).cloned().collect();
     assert_eq!(missing, Vec::<String>::new());
 }
 
@@ -312,13 +308,8 @@ fn every_enum_value_of_a_response_is_documented() {
 
 #[test]
 fn every_documented_error_kind_exists() {
-    let (_, rest) = MANUAL.split_once("\n## Statuses\n").expect("its section");
-    let kinds: SortedSet<String> = rest
-        .lines()
-        .take_while(|line| !line.starts_with('#'))
-        .filter_map(|line| line.strip_prefix('|')?.strip_suffix('|')?.rsplit('|').next())
-        .flat_map(quoted)
-        .collect();
+    let rows = markers::rows(MANUAL, "statuses");
+    let kinds: SortedSet<String> = rows.iter().flat_map(|row| quoted(row[2])).collect();
     assert!(kinds.contains("malformed"), "{kinds:?}");
     let known: SortedSet<String> = ListenerFault::ALL.map(|fault| fault.as_str().to_owned()).into();
     assert!(kinds.is_subset(&known), "{kinds:?}");
@@ -327,9 +318,10 @@ fn every_documented_error_kind_exists() {
 /// If the node closed an idle connection first, it could lose a check that is on its way.
 #[test]
 fn every_recipe_closes_idle_connections_before_the_node() {
+    let caddy = include_str!("../../../../../docs/connect/recipes/caddy.md");
     for (page, setting) in [
         (include_str!("../../../../../contrib/nginx/auth-http.conf"), "keepalive_timeout "),
-        (include_str!("../../../../../docs/connect/recipes/caddy.md"), "keepalive "),
+        (markers::block(caddy, "caddyfile", "site"), "keepalive "),
     ] {
         let value = page.lines().find_map(|line| line.trim().strip_prefix(setting)).expect(setting);
         let seconds: u64 = value.trim_end_matches(['s', ';']).parse().expect(value);

@@ -575,15 +575,6 @@ mod tests {
         assert!(!encode(&node, None, MetricsFormat::Prometheus).contains("# EOF"));
     }
 
-    /// The names in backticks at the start of the manual's rows under `heading`.
-    fn documented(heading: &str) -> SortedSet<&'static str> {
-        let (_, rest) = MANUAL.split_once(&format!("\n{heading}\n")).expect(heading);
-        rest.lines()
-            .take_while(|line| !line.starts_with('#'))
-            .filter_map(|line| line.strip_prefix("| `")?.split('`').next())
-            .collect()
-    }
-
     /// The labels of a sample and their values, in quotes.
     fn labels_of(line: &str) -> Vec<(&str, &str)> {
         let labels = line.split_once('{').and_then(|(_, rest)| rest.split_once('}'));
@@ -597,13 +588,9 @@ mod tests {
         let types: Vec<(&str, &str)> =
             lines.iter().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' ')).collect();
         let names: SortedSet<&str> = types.iter().map(|(name, _)| *name).collect();
-        let mut all = documented("## Node");
-        all.extend(documented("## Reservations"));
-        all.extend(documented("## Storage"));
-        all.extend(documented("## Audit"));
-        all.extend(documented("## Exact limits"));
-        all.extend(documented("## Cluster"));
-        assert_eq!(all, names);
+        let rows = MANUAL.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next());
+        let documented: SortedSet<&str> = rows.filter(|name| name.starts_with("rlnode_")).collect();
+        assert_eq!(documented, names);
         for (name, kind) in &types {
             assert!(MANUAL.contains(&format!("| `{name}` | {kind}")), "{name} is a {kind}");
         }
@@ -617,7 +604,9 @@ mod tests {
     #[test]
     fn the_manual_names_every_label_and_its_values() {
         let faults: SortedSet<&str> = ListenerFault::ALL.map(ListenerFault::as_str).into();
-        assert_eq!(documented("## Errors"), faults);
+        let rows = markers::rows(MANUAL, "errors");
+        let documented: SortedSet<&str> = rows.iter().map(|row| row[0].trim_matches('`')).collect();
+        assert_eq!(documented, faults);
         let lines = lines_of_member();
         for line in lines.iter().filter(|line| !line.starts_with('#')) {
             let metric = line.split(['{', ' ']).next().unwrap_or_default();
