@@ -228,6 +228,7 @@ fn a_long_key_shows_as_a_mask_that_why_and_ban_accept_on_any_member() {
     }
     assert!(output(a, "why / masked-0000000000000000").contains("give the key itself"));
     assert!(command(a, &format!("key reset {mask}"), 1).stderr.contains("give the real value"));
+    assert!(command(a, &format!("key ban t1:{mask}"), 1).stderr.contains("give only the mask"));
 
     output(a, &format!("key reset {LONG_KEY}"));
     for [ban, unban] in [[mask, LONG_KEY], [LONG_KEY, mask]] {

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use compact::SortedMap;
+use compact::{SortedMap, SortedSet};
 use config::display::{self, escaped};
 use server::report::fleet::{FleetJson, FleetLimit, FleetMember, Health, MemberState};
 use server::report::query::NoReport;
@@ -63,7 +63,12 @@ pub(super) fn format_fleet(fleet: &FleetJson) -> String {
         );
     }
     let mut rows = vec![COLUMNS.map(str::to_owned).to_vec()];
-    rows.extend(fleet.members.iter().map(|member| member_row(member, fleet.at_ms / 1_000)));
+    let healths = fleet.members.iter().filter_map(|member| member.health.as_ref());
+    let variants = SortedSet::from_iter(healths.map(|it| (&it.version, &it.opt_outs_digest)));
+    let versions = SortedSet::from_iter(variants.iter().map(|(version, _)| version));
+    // Equal hashes would contradict the problem that names a setting such as `overdraft = 0`.
+    let shows_opt_outs = variants.len() > versions.len();
+    rows.extend(fleet.members.iter().map(|it| member_row(it, shows_opt_outs, fleet.at_ms / 1_000)));
     rows.extend(fleet.left.iter().map(|it| vec![it.name.clone(), it.to_string()]));
     let unnamed = fleet.absent.iter().filter(|it| it.nodes.is_empty());
     rows.extend(unnamed.map(|it| vec![it.entry.clone(), "absent".to_owned()]));
@@ -74,7 +79,7 @@ pub(super) fn format_fleet(fleet: &FleetJson) -> String {
     text
 }
 
-fn member_row(member: &FleetMember, unix_s: u64) -> Vec<String> {
+fn member_row(member: &FleetMember, shows_opt_outs: bool, unix_s: u64) -> Vec<String> {
     let since = member.since_ms.map(whole_seconds).unwrap_or_default();
     let state = match member.state {
         MemberState::Reachable => "reachable".to_owned(),
@@ -91,13 +96,17 @@ fn member_row(member: &FleetMember, unix_s: u64) -> Vec<String> {
     if let Some(health) = &member.health {
         row.push(count_cell(member.last_minute.map(|it| it.checks)));
         row.push(count_cell(member.last_minute.map(|it| it.denied)));
-        row.extend(health_cells(health, unix_s));
+        row.extend(health_cells(health, shows_opt_outs, unix_s));
     }
     row
 }
 
-fn health_cells(health: &Health, unix_s: u64) -> [String; 9] {
-    let short = |digest: &str| digest.chars().take(DIGEST_CHARS).collect();
+fn health_cells(health: &Health, shows_opt_outs: bool, unix_s: u64) -> [String; 9] {
+    let short = |digest: &str| -> String { digest.chars().take(DIGEST_CHARS).collect() };
+    let mut limits = short(&health.limits_digest);
+    if shows_opt_outs {
+        limits = format!("{limits}-{}", short(&health.opt_outs_digest));
+    }
     let reload = match (&health.reload_error, health.failed_reloads) {
         (Some(_), _) => "FAILING".to_owned(),
         (None, 0) => "ok".to_owned(),
@@ -115,7 +124,7 @@ fn health_cells(health: &Health, unix_s: u64) -> [String; 9] {
     });
     [
         health.version.clone(),
-        short(&health.limits_digest),
+        limits,
         short(&health.lists_digest),
         health
             .customers
