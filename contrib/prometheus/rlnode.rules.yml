@@ -147,7 +147,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "A limit of {{ $labels.job }} is not applied, because the checks lack something that it needs. rlnode status --fleet names both."
+          summary: "A limit of {{ $labels.job }} is not applied. rlnode status --fleet names the limit and the cause."
       # The node notices a minute without checks, unless it has restarted meanwhile. The second
       # condition covers that case.
       - alert: RlnodeNoChecks

@@ -191,7 +191,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: rlnode}
             exp_annotations:
-              summary: "A limit of rlnode is not applied, because the checks lack something that it needs. rlnode status --fleet names both."
+              summary: "A limit of rlnode is not applied. rlnode status --fleet names the limit and the cause."
       - {alertname: RlnodeNoChecks, eval_time: 4m, exp_alerts: []}
       - alertname: RlnodeNoChecks
         eval_time: 7m

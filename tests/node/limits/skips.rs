@@ -96,7 +96,7 @@ fn a_value_under_present_is_a_problem_until_any_member_has_had_it() {
     let fleet = Fleet::new(&["a", "b"], file);
     let nodes = fleet.start();
     // Neither member has enough checks alone.
-    nodes.iter().for_each(|node| forward(node, 150, ("X-Api-Key", "ann")));
+    nodes.iter().for_each(|node| forward(node, 200, ("X-Api-Key", "ann")));
     let problem = "a, b: checks skip `per-key`, because no check has had `key`";
     wait_until("one problem", 3 * PATIENCE, || fleet_status(&nodes[0]).stdout.contains(problem));
     forward(&nodes[1], 1, ("X-Api-Kye", "ann"));

@@ -60,9 +60,9 @@ pub use explain::{
     has_worst_found, worst_overshoot,
 };
 pub use file::{
-    Bundle, Config, DAY_NS_MIN, FILE_BYTES_MAX, LimitNeeds, LiveSettings, load, open_table, parse,
-    parse_with_lists, parse_written, read, read_customers, read_customers_from, read_list,
-    read_table,
+    Bundle, Config, DAY_NS_MIN, FILE_BYTES_MAX, LimitNeeds, LiveSettings, TestingRule, load,
+    open_table, parse, parse_with_lists, parse_written, read, read_customers, read_customers_from,
+    read_list, read_table,
 };
 pub use rights::{Right, Rights};
 pub use syntax::error::{ConfigError, ConfigErrors, ERRORS_MAX};

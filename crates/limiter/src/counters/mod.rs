@@ -170,6 +170,10 @@ impl RuleCounters {
         self.events.sum(RuleEvent::Skipped as usize)
     }
 
+    pub(crate) fn forget_leading_attributes(&self) {
+        self.leading_attributes.store(0, Ordering::Relaxed);
+    }
+
     pub(crate) fn leading_attributes(&self) -> usize {
         self.leading_attributes.load(Ordering::Relaxed)
     }

@@ -385,6 +385,12 @@ impl Rule {
         Some(self.template.attributes().nth(counters.leading_attributes()).unwrap_or(KEY_FIELD))
     }
 
+    /// Lets [`Self::lacking_field`] judge only the checks from now on.
+    #[doc(hidden)]
+    pub fn forget_lacking_field(&self) {
+        self.counters.iter().for_each(|it| it.forget_leading_attributes());
+    }
+
     /// Counts that the rule skips `request`, if that is a check.
     #[cold]
     pub(crate) fn count_skip(&self, request: &Request<'_>) {

@@ -28,7 +28,7 @@ pub use self::bundle::Bundle;
 use self::compile::{divide_and_compile, serves_envoy, with_listener_limits};
 pub use self::live::LiveSettings;
 pub use self::long_quotas::DAY_NS_MIN;
-pub use self::needs::LimitNeeds;
+pub use self::needs::{LimitNeeds, TestingRule};
 pub use self::read::{
     load, open_table, read, read_customers, read_customers_from, read_list, read_table,
 };

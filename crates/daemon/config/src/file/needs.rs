@@ -5,7 +5,7 @@ use limiter::internals::{CountedEvent, Lists, Rule};
 use limiter::{Plan, Selector, Subject};
 use wire::forwarded::{RequestReader, Source};
 
-use crate::lint::{Conditions, has_bucket, lacks_source};
+use crate::lint::{Conditions, endpoints_may_meet, has_bucket, lacks_source};
 use crate::table::count::counted_selector;
 use crate::table::selector::key_fields;
 
@@ -22,12 +22,34 @@ pub struct LimitNeeds {
     pub address: Vec<String>,
     /// They count by the key, which is the address unless the gateway adds one.
     pub address_as_key: Vec<String>,
-    /// The key and the attributes without which a rule cannot apply. Each has the labels of the rules
-    /// that need it for a condition, and none if only key templates need it.
-    pub values: SortedMap<String, Vec<String>>,
+    /// The key and the attributes without which a rule cannot apply. Each has the rules that need it
+    /// for a condition, and none if only key templates need it.
+    pub values: SortedMap<String, Vec<TestingRule>>,
     /// The attributes without which a rule cannot apply, and for which the file names no source.
     /// Each has the first limit that needs it.
     pub undeclared: SortedMap<String, String>,
+}
+
+/// A rule with a condition on some value.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TestingRule {
+    /// See [`Rule::label`].
+    pub label: String,
+    /// Its first patterns. Without any, it applies to every endpoint.
+    endpoints: Vec<String>,
+    is_override: bool,
+}
+
+/// The patterns that are compared with each sampled check.
+const ENDPOINTS_MAX: usize = 64;
+
+impl TestingRule {
+    /// Whether a check may have been meant for the rule, had it brought the value. An application
+    /// sends the attribute of an override only with the few checks that need the exception.
+    pub fn concerns(&self, endpoint: &str, is_forwarded: bool) -> bool {
+        let is_matched = self.endpoints.iter().any(|pattern| endpoints_may_meet(pattern, endpoint));
+        (is_forwarded || !self.is_override) && (is_matched || self.endpoints.is_empty())
+    }
 }
 
 impl LimitNeeds {
@@ -58,9 +80,23 @@ impl LimitNeeds {
                 fields.extend(conditions.fields());
                 for name in conditions.needed() {
                     needed.insert(name);
-                    let labels = needs.values.entry(name.to_owned()).or_default();
-                    labels.push((*label).to_owned());
-                    labels.dedup();
+                    let is_override = *label != limit.name();
+                    // An exception may be rare, so it is suspect only if nothing can supply its value.
+                    if is_override && !lacks_source(Some(request), name) {
+                        continue;
+                    }
+                    let narrowest =
+                        if selector.endpoint().is_some() { selector } else { limit.selector() };
+                    let endpoints = narrowest.endpoints().take(ENDPOINTS_MAX).map(str::to_owned);
+                    let rules = needs.values.entry(name.to_owned()).or_default();
+                    if rules.last().is_none_or(|rule| rule.label != *label) {
+                        let label = (*label).to_owned();
+                        rules.push(TestingRule {
+                            label,
+                            endpoints: endpoints.collect(),
+                            is_override,
+                        });
+                    }
                 }
             }
             if rules.iter().any(has_bucket) {

@@ -220,7 +220,7 @@ fn covers_pattern(wide: &str, narrow: &str) -> bool {
 }
 
 /// Allows for a router that ignores case, escapes and a final slash, and takes `HEAD` for `GET`.
-fn endpoints_may_meet(one: &str, other: &str) -> bool {
+pub(crate) fn endpoints_may_meet(one: &str, other: &str) -> bool {
     let [(method, path), (other_method, other_path)] = [one, other].map(|endpoint| {
         let (method, path) = split_method(endpoint);
         let method = method.map(|it| if it == "HEAD" { "GET" } else { it });

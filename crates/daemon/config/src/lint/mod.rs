@@ -24,7 +24,7 @@ use limiter::internals::Rule;
 use limiter::{Limit, Plan, Selector, Subject};
 use wire::forwarded::{RequestReader, Source};
 
-pub(crate) use self::conditions::Conditions;
+pub(crate) use self::conditions::{Conditions, endpoints_may_meet};
 use self::listed::Allowed;
 pub(crate) use self::readings::{WRITE_PATHS, as_counted, is_sent_path};
 pub(crate) use self::values::lacks_source;

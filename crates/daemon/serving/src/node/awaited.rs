@@ -3,13 +3,14 @@
 //! A sample would miss a rare value, so this sees every check until all have come.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
 use compact::SortedMap;
 use config::LiveSettings;
 use limiter::internals::ATTRIBUTES_MAX;
 use serde::{Deserialize, Serialize};
+use wire::forwarded::Source;
 
 use super::Node;
 
@@ -27,8 +28,9 @@ pub(super) struct AwaitedValues {
 struct Awaited {
     name: String,
     source: Option<String>,
-    /// The node's checks when a rule began to need it from that source.
-    checks_before: u64,
+    /// Whether the node reads it from forwarded requests.
+    is_read: bool,
+    checks_without: AtomicU64,
     has_come: AtomicBool,
 }
 
@@ -39,24 +41,26 @@ pub struct NeededValue {
     pub name: String,
     /// Its source in `[request]`, as the file writes it.
     pub source: Option<String>,
-    /// The checks that have come without it. `None` means that some member has had it.
+    /// The checks that should have had it. `None` means that some member has had it.
     pub checks_without: Option<u64>,
 }
 
 impl AwaitedValues {
     /// Awaits the values that `settings` need. One whose source has changed must come again.
-    pub(super) fn replace(&self, settings: &LiveSettings, checks: u64) {
+    pub(super) fn replace(&self, settings: &LiveSettings) {
         let known = self.values.load();
         let mut values = Vec::new();
         for name in settings.needs.values.keys().take(AWAITED_MAX) {
             let source = settings.request.sources().find(|(field, _)| field == name);
+            let is_read = source.is_some_and(|(_, source)| *source != Source::Gateway);
             let source = source.map(|(_, source)| source.to_string());
             values.push(match known.iter().find(|it| it.name == *name && it.source == source) {
                 Some(awaited) => Arc::clone(awaited),
                 None => Arc::new(Awaited {
                     name: name.clone(),
                     source,
-                    checks_before: checks,
+                    is_read,
+                    checks_without: AtomicU64::new(0),
                     has_come: AtomicBool::new(false),
                 }),
             });
@@ -65,11 +69,12 @@ impl AwaitedValues {
         self.is_waiting.store(true, Ordering::SeqCst);
     }
 
-    /// `have` says whether the checks at hand have the value with a name.
+    /// `have` says whether the checks at hand have the value with a name. Unless they `are_forwarded`,
+    /// they prove nothing about a header's name, and an operator's trial must not hide a typo in it.
     #[inline]
-    pub(super) fn note(&self, have: impl Fn(&str) -> bool) {
+    pub(super) fn note(&self, are_forwarded: bool, have: impl Fn(&str) -> bool) {
         if self.is_waiting.load(Ordering::Relaxed) {
-            self.inspect(&|awaited| have(&awaited.name));
+            self.inspect(&|awaited| (are_forwarded || !awaited.is_read) && have(&awaited.name));
         }
     }
 
@@ -99,15 +104,24 @@ impl Awaited {
 impl Node {
     /// The values that the rules need, and whether they have come.
     pub fn needed_values(&self) -> Vec<NeededValue> {
-        let checks = self.counters().gateways().checks();
         let values = self.evidence.awaited.values.load();
         let describe = |awaited: &Arc<Awaited>| NeededValue {
             name: awaited.name.clone(),
             source: awaited.source.clone(),
             checks_without: (!awaited.has_come())
-                .then(|| checks.saturating_sub(awaited.checks_before)),
+                .then(|| awaited.checks_without.load(Ordering::Relaxed)),
         };
         values.iter().map(describe).collect()
+    }
+
+    /// Adds to the checks without each value that has never come. `count` gets its name, and whether
+    /// only forwarded requests can have it.
+    pub fn count_checks_without(&self, count: impl Fn(&str, bool) -> u64) {
+        for awaited in self.evidence.awaited.values.load().iter().filter(|it| !it.has_come()) {
+            awaited
+                .checks_without
+                .fetch_add(count(&awaited.name, awaited.is_read), Ordering::Relaxed);
+        }
     }
 
     /// Stops awaiting the values that a peer has had from the same source.

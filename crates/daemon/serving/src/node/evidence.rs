@@ -24,6 +24,11 @@ const PROBED_TARGETS_MAX: usize = 3;
 /// The targets are forgotten after this many seconds, because visitors may have brought them.
 const PROBED_FOR_S: u64 = 60;
 
+/// Words that mark the path of a health check.
+const HEALTH_WORDS: [&str; 6] = ["health", "ready", "live", "ping", "status", "metrics"];
+/// The start of an endpoint is enough to tell which rules it concerns.
+const ENDPOINT_BYTES_MAX: usize = 256;
+
 /// What the checks reveal about the gateway's setup, for the daemon's diagnosis.
 #[derive(Debug, Default)]
 pub struct Evidence {
@@ -37,10 +42,7 @@ pub struct Evidence {
 /// Counts of one second's first checks.
 #[derive(Clone, Debug, Default)]
 pub struct RequestSample {
-    /// How many were inspected.
-    checks: u64,
-    /// Those that were certainly no health checks.
-    visits: u64,
+    checks: Vec<SampledCheck>,
     /// The unit of each cost that they stated.
     pub units: Vec<Vec<u8>>,
     /// Those that were forwarded requests.
@@ -55,14 +57,42 @@ pub struct RequestSample {
     pub ignored_answers: u64,
 }
 
+/// One check of a [`RequestSample`].
+#[derive(Clone, Debug)]
+pub struct SampledCheck {
+    /// The method and the path, or a name.
+    pub endpoint: String,
+    /// Whether it is a forwarded request.
+    pub is_forwarded: bool,
+    /// Whether it reads one of this minute's first few targets, as any health check does at night.
+    pub is_repeated: bool,
+}
+
+impl SampledCheck {
+    /// Whether its path is a usual one for health checks, such as `/healthz` or `/api/ping`.
+    pub fn is_health_check(&self) -> bool {
+        let last = self.endpoint.trim_end_matches('/').rsplit('/').next().unwrap_or_default();
+        let last = last.trim_start_matches(['_', '.']);
+        only_reads(self.endpoint.as_bytes()) && HEALTH_WORDS.iter().any(|it| last.starts_with(it))
+    }
+}
+
 impl RequestSample {
-    /// Returns how many of that second's `checks` cannot be explained as health checks.
-    pub fn without_health_checks(&self, checks: u64) -> u64 {
-        if self.is_full() { checks } else { checks.min(self.visits) }
+    /// Estimates how many of that second's `checks` are like the sampled ones that `count`.
+    pub fn estimate(&self, checks: u64, counts: impl Fn(&SampledCheck) -> bool) -> u64 {
+        let counting = self.checks.iter().filter(|check| counts(check)).count();
+        if counting == self.checks.len() {
+            checks
+        } else if self.is_full() {
+            checks.saturating_mul(counting as u64) / SAMPLE_LEN as u64
+        } else {
+            checks.min(counting as u64)
+        }
     }
 
-    fn is_full(&self) -> bool {
-        self.checks >= SAMPLE_LEN as u64
+    /// Whether the second had more checks than a load balancer's probes explain.
+    pub fn is_full(&self) -> bool {
+        self.checks.len() >= SAMPLE_LEN
     }
 }
 
@@ -103,10 +133,8 @@ struct Probes {
 impl Probes {
     /// Whether a request may be a health check. `target` begins with the method.
     fn covers(&mut self, target: &[u8]) -> bool {
-        let reads =
-            ["GET ", "HEAD ", "OPTIONS "].iter().any(|it| target.starts_with(it.as_bytes()));
         let is_known = self.targets.iter().any(|it| it == target);
-        is_known || (reads && self.targets.try_push(target.to_vec()).is_ok())
+        is_known || (only_reads(target) && self.targets.try_push(target.to_vec()).is_ok())
     }
 }
 
@@ -121,10 +149,10 @@ impl Evidence {
         if !self.is_sample_full.load(Ordering::Relaxed) {
             // A check with its own terms counts in no limit of the file.
             for check in spending().filter(|check| check.terms.is_none()).take(SAMPLE_LEN) {
-                self.add_to_sample(check.endpoint, &check.costs, |_| {});
+                self.add_to_sample(check.endpoint, false, &check.costs, |_| {});
             }
         }
-        self.awaited.note(|name| spending().any(|check| has_value(check, name)));
+        self.awaited.note(false, |name| spending().any(|check| has_value(check, name)));
     }
 
     #[inline]
@@ -142,7 +170,7 @@ impl Evidence {
                     .is_some_and(|it| !it.added.key.is_empty() || !it.key_header.is_empty());
             self.inspect(reader, request, &readings.costs, has_key, listener);
         }
-        self.awaited.note(|name| {
+        self.awaited.note(true, |name| {
             let fields = readings.fields().filter(|field| field.name == name);
             fields.flat_map(|field| field.values()).any(|value| !value.is_empty())
         });
@@ -190,7 +218,7 @@ impl Evidence {
         let is_named_elsewhere = listener == ListenerKind::Http && !request.is_address_forwarded();
         let is_relayed = !is_named_elsewhere && reader.trusted_proxies.hides_caller(request);
         let relayed = if is_relayed { Relayed::of(reader, request) } else { None };
-        self.add_to_sample(&[request.method, request.target].join(&b' '), costs, |sample| {
+        self.add_to_sample(&[request.method, request.target].join(&b' '), true, costs, |sample| {
             sample.requests += 1;
             sample.relayed.extend(relayed);
             sample.with_added_key += u64::from(has_added_key);
@@ -202,6 +230,7 @@ impl Evidence {
     fn add_to_sample(
         &self,
         target: &[u8],
+        is_forwarded: bool,
         costs: &[(&[u8], u64)],
         add_details: impl FnOnce(&mut RequestSample),
     ) {
@@ -210,8 +239,12 @@ impl Evidence {
         if sample.is_full() {
             return;
         }
-        sample.checks += 1;
-        sample.visits += u64::from(!self.probes.lock().covers(target));
+        let path = target.split(|byte| *byte == b'?').next().unwrap_or_default();
+        sample.checks.push(SampledCheck {
+            endpoint: String::from_utf8_lossy(&path[..path.len().min(ENDPOINT_BYTES_MAX)]).into(),
+            is_forwarded,
+            is_repeated: self.probes.lock().covers(target),
+        });
         for &(unit, cost) in costs {
             let unit = if unit.is_empty() { DEFAULT_UNIT.as_bytes() } else { unit };
             // Some clients spell out the default cost. A longer unit makes the check fail.
@@ -223,6 +256,10 @@ impl Evidence {
         add_details(&mut sample);
         self.is_sample_full.store(sample.is_full(), Ordering::Relaxed);
     }
+}
+
+fn only_reads(target: &[u8]) -> bool {
+    ["GET ", "HEAD ", "OPTIONS "].iter().any(|method| target.starts_with(method.as_bytes()))
 }
 
 fn has_value(check: &Request<'_>, name: &str) -> bool {

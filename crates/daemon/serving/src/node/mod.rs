@@ -218,7 +218,7 @@ impl Node {
 
     /// Replaces the active settings.
     pub fn apply(&self, settings: LiveSettings) {
-        self.evidence.awaited.replace(&settings, self.counters().gateways().checks());
+        self.evidence.awaited.replace(&settings);
         self.settings.store(Arc::new(settings));
     }
 

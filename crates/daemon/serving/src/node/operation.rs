@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use config::OverrideParameters;
-use limiter::internals::{TakeOp, unknown_variant};
+use limiter::internals::{MASK_BYTES, TakeOp, is_mask, unknown_variant};
 use limiter::{CustomerTable, Operated, Operation, OperationError, Quota, Request, Subject};
 
 use super::Node;
@@ -66,6 +66,15 @@ fn kind_of(operation: &Operation<'_>) -> usize {
 
 /// Returns the caller that `operation` targets, or `None` if it targets a network.
 #[deny(clippy::wildcard_enum_match_arm)]
+/// Refuses a row of `top` such as `tenant:MASK`. No caller has that key, so its ban would stop nobody.
+fn refuse_row(key: &[u8]) -> Result<(), OperationError> {
+    if key.len() > MASK_BYTES && key.windows(MASK_BYTES).any(is_mask) {
+        let advice = "the key has a mask among other text; give only the mask of the caller's key";
+        return Err(OperationError::Quota(advice.into()));
+    }
+    Ok(())
+}
+
 fn caller_of<'o>(operation: &'o Operation<'_>) -> Option<Request<'o>> {
     match operation {
         Operation::Reset { request, .. }
@@ -94,6 +103,9 @@ impl Node {
         let caller = caller_of(operation);
         if !matches!(operation, Operation::Ban { .. } | Operation::Unban { .. }) {
             caller.iter().try_for_each(|request| Self::refuse_mask(request))?;
+        }
+        if matches!(operation, Operation::Ban { .. }) {
+            caller.iter().try_for_each(|request| refuse_row(request.key))?;
         }
         // An entry from before the file had `[request]` must still be able to end.
         if !matches!(operation, Operation::Unban { .. } | Operation::EndOverride { .. }) {

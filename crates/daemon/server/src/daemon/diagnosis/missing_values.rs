@@ -1,15 +1,18 @@
 //! Finds the rules that do not apply, because the checks lack a value that they need.
 //!
-//! A value is missing while a long run of checks lacks it. If it has come before, to any member, the
-//! run must also last a minute and leave out health checks, which are all that is left at night.
-//! A value in a condition is optional, so it is missing only until it has come once.
+//! A value is missing while a long run of checks lacks it, apart from health checks. If it has come
+//! before, to any member, the run must also last a minute. A value in a condition is optional, so it
+//! is missing only until it has come once.
 
 use std::collections::HashMap;
 
 use compact::SortedMap;
+use config::TestingRule;
 use config::display::{escaped, toml_string};
 use limiter::internals::{Rule, RuleCounts};
+use serving::node::Node;
 use serving::node::awaited::NeededValue;
+use serving::node::evidence::SampledCheck;
 use serving::node::findings::FindingKind;
 use wire::forwarded::Source;
 
@@ -53,12 +56,26 @@ impl MissingValues {
         asks
     }
 
-    pub(super) fn poll(&mut self, seen: &Observation<'_>, found: &mut Found) {
-        self.checks.add(seen.now_ns, seen.gateways.checks().saturating_sub(self.checks.len));
-        let skipping = self.poll_keys(seen);
+    pub(super) fn poll(&mut self, node: &Node, seen: &Observation<'_>, found: &mut Found) {
+        let checks = seen.gateways.checks().saturating_sub(self.checks.len);
+        self.checks.add(seen.now_ns, checks);
+        let testing = |name: &str| seen.settings.needs.values.get(name).map_or(&[][..], |it| it);
+        node.count_checks_without(|name, needs_forwarding| {
+            seen.sample.estimate(checks, |check| {
+                let concerns =
+                    |rule: &TestingRule| rule.concerns(&check.endpoint, check.is_forwarded);
+                let is_concerned = testing(name).is_empty() || testing(name).iter().any(concerns);
+                is_concerned
+                    && !check.is_health_check()
+                    && (check.is_forwarded || !needs_forwarding)
+            })
+        });
+        let values = node.needed_values();
+        let skipping = self.poll_keys(seen, &values);
         for (name, limits) in skipping.iter().take(NAMES_MAX) {
             let remedy = remedy(seen, name) + "; if it is optional, list it under `present`";
-            let cause = if has_never_come(seen, name) { "no check has had" } else { "they lack" };
+            let cause =
+                if has_never_come(&values, name) { "no check has had" } else { "they lack" };
             found.add(FindingKind::MissingAttribute, limits, &remedy, |limits| {
                 format!("checks skip {limits}, because {cause} `{}`", escaped(name))
             });
@@ -66,16 +83,20 @@ impl MissingValues {
         if !self.checks.is_going_on(seen.now_ns) {
             return;
         }
-        for value in seen.values.iter().filter(|it| self.checks_without(it) >= UNMATCHED_MIN) {
-            let Some(rules) = seen.settings.needs.values.get(&value.name) else { continue };
-            found.add(FindingKind::MissingAttribute, rules, &remedy(seen, &value.name), |rules| {
+        for value in values.iter().filter(|it| self.checks_without(it) >= UNMATCHED_MIN) {
+            let rules = Vec::from_iter(testing(&value.name).iter().map(|rule| &rule.label));
+            found.add(FindingKind::MissingAttribute, &rules, &remedy(seen, &value.name), |rules| {
                 format!("checks skip {rules}, because no check has had `{}`", escaped(&value.name))
             });
         }
     }
 
     /// Returns the limits whose checks lack a value of the key, by the name of that value.
-    fn poll_keys<'n>(&mut self, seen: &Observation<'n>) -> SortedMap<&'n str, Vec<&'n str>> {
+    fn poll_keys<'n>(
+        &mut self,
+        seen: &Observation<'n>,
+        values: &[NeededValue],
+    ) -> SortedMap<&'n str, Vec<&'n str>> {
         let mut known = std::mem::take(&mut self.limits);
         let mut skipping = SortedMap::<_, Vec<_>>::new();
         let mut counts = seen.rules.iter();
@@ -94,11 +115,16 @@ impl MissingValues {
             let selector = seen.plan.limits()[rules[0].at().limit].selector();
             if has_counted || selector.present().contains(name) {
                 *run = Run::default();
+                rules.iter().for_each(Rule::forget_lacking_field);
                 continue;
             }
-            let is_new = has_never_come(seen, name);
-            let skipped = if is_new { skipped } else { seen.sample.without_health_checks(skipped) };
-            run.add(seen.now_ns, skipped);
+            let is_new = has_never_come(values, name);
+            // Once the value has come, a quiet night is likelier than a fault, whatever the probed path.
+            let may_be_night = !is_new && !seen.sample.is_full();
+            let is_visit = |check: &SampledCheck| {
+                !(check.is_health_check() || (may_be_night && check.is_repeated))
+            };
+            run.add(seen.now_ns, seen.sample.estimate(skipped, is_visit));
             let has_lasted = is_new || run.length_ns() >= PATIENCE_NS;
             if run.len >= SKIPPED_MIN && has_lasted && run.is_going_on(seen.now_ns) {
                 skipping.entry(name).or_default().push(rules[0].limit_name());
@@ -116,8 +142,8 @@ impl MissingValues {
     }
 }
 
-fn has_never_come(seen: &Observation<'_>, name: &str) -> bool {
-    seen.values.iter().any(|value| value.name == name && value.checks_without.is_some())
+fn has_never_come(values: &[NeededValue], name: &str) -> bool {
+    values.iter().any(|value| value.name == name && value.checks_without.is_some())
 }
 
 /// The checks that have brought a rule its key. An `unlimited` or `deny` decides without one.

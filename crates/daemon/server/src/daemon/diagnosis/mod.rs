@@ -22,7 +22,6 @@ use limiter::Plan;
 use limiter::internals::RuleCounts;
 use serving::host::shutdown::{Shutdown, ShutdownPhase};
 use serving::node::Node;
-use serving::node::awaited::NeededValue;
 use serving::node::counters::GatewayCounts;
 use serving::node::evidence::{CHECKS_MIN, RequestSample};
 use serving::node::findings::{Finding, FindingKind};
@@ -87,13 +86,12 @@ impl Diagnosis {
             gateways: node.counters().gateways(),
             sample: node.evidence().take_sample(),
             has_endpoints: node.evidence().has_endpoints(),
-            values: &node.needed_values(),
         };
         let mut found = Found::default();
         self.proxy.poll(&seen, &mut found);
         self.unforwarded.poll(&seen, &mut found);
         self.slotless.poll(node, &seen, &mut found);
-        self.missing_values.poll(&seen, &mut found);
+        self.missing_values.poll(node, &seen, &mut found);
         self.unknown_plans.poll(&seen, &mut found);
         self.units.poll(&seen, &mut found);
         found.findings.extend(node.traffic_stopped_s().map(describe_stop));
@@ -129,7 +127,6 @@ struct Observation<'n> {
     gateways: GatewayCounts,
     sample: RequestSample,
     has_endpoints: bool,
-    values: &'n [NeededValue],
 }
 
 #[derive(Default)]

@@ -244,9 +244,8 @@ fn a_value_under_present_is_missing_only_until_it_has_come_once() {
         "missing_attribute",
         "skip `per-key`, because no check has had `key`",
     );
-    let peek = Request::check(b"", b"ann").with_op(limiter::Op::Peek);
-    site.node.decide(site.now_ns, &peek, ListenerKind::Http).unwrap();
-    assert_eq!(site.serve(119, &[]), found, "an operator's peek is no check");
+    assert_eq!(site.check(1, "GET /"), found, "an operator's trial has no header");
+    assert_eq!(site.serve(119, &[]), found);
     assert_eq!(site.serve(1, &[]), "", "the checks have ended");
     // The sample of this second is full before the key comes.
     assert_eq!(site.serve(1, &[(20, ANONYMOUS), (1, KEYED)]), "");
@@ -286,9 +285,21 @@ fn an_override_needs_its_attribute_too_and_the_remedy_names_no_pattern() {
     assert_only_notice(&found, "missing_attribute", "`per-address/bots`");
     assert!(found.contains("[request.attributes]") && !found.contains("secret"), "{found}");
     assert_eq!(Vec::from_iter(site.node.undeclared_attributes().into_keys()), ["agent"]);
-    let check = Request::check(b"GET /", b"k").with_attribute(b"agent", b"curl");
-    site.node.decide(site.now_ns, &check, ListenerKind::Udp).unwrap();
-    assert_eq!(site.serve(1, &[]), "");
+    for (op, rest) in [(limiter::Op::Peek, &*found), (limiter::Op::Check, "")] {
+        let check = Request::check(b"GET /", b"k").with_attribute(b"agent", b"curl").with_op(op);
+        site.node.decide(site.now_ns, &check, ListenerKind::Udp).unwrap();
+        assert_eq!(site.serve(1, &[]), rest);
+    }
+    let mut site = Site::new(&format!("request.attributes.agent = 'gateway'\n{BY_ADDRESS}{bots}"));
+    assert_eq!(site.serve(9, &[(100, empty)]), "", "a declared exception may be rare");
+}
+
+#[test]
+fn only_the_checks_at_a_rules_endpoint_should_have_its_value() {
+    let mut site = Site::new(&format!("{LOGIN}present = 'user'"));
+    assert_eq!(site.serve(9, &[(100, ANONYMOUS)]), "");
+    let login = RawRequest { target: b"/Login?next=/", ..ANONYMOUS };
+    assert_only_notice(&site.serve(3, &[(100, login)]), "missing_attribute", "`user`");
 }
 
 #[test]
@@ -300,8 +311,12 @@ fn the_next_value_is_named_once_the_first_is_sent_and_an_exempt_check_ends_nothi
     assert_only_notice(&found, "missing_attribute", "`user`");
     let with_user = RawRequest { added: &[(b"attr.user", b"u")], ..ANONYMOUS };
     assert_only_notice(&site.serve(1, &[(1, with_user)]), "missing_attribute", "`tenant`");
-    site.reload(&format!("{file}present = 'tenant'"));
-    assert_eq!(site.serve(1, &[(1, with_user)]), "", "the operator has followed the advice");
+    let with_both =
+        RawRequest { added: &[(b"attr.user", b"u"), (b"attr.tenant", b"t")], ..ANONYMOUS };
+    assert_eq!(site.serve(1, &[(1, with_both)]), "");
+    assert_only_notice(&site.serve(70, &[(2, ANONYMOUS)]), "missing_attribute", "lack `user`");
+    site.reload(&format!("{file}present = 'user'"));
+    assert_eq!(site.serve(1, &[(1, ANONYMOUS)]), "", "the operator has followed the advice");
 }
 
 #[test]
@@ -532,11 +547,14 @@ fn a_typo_is_noticed_even_in_an_optional_key() {
 }
 
 #[test]
-fn a_key_that_never_comes_is_missing_whatever_the_checks_are() {
-    for request in [HEALTH_CHECK, ANONYMOUS] {
-        let mut site = Site::new(BY_KEY);
-        assert_eq!(site.serve(99, &[(1, request)]), "");
-        let found = site.serve(1, &[(1, request)]);
+fn a_key_that_never_comes_is_missing_unless_all_checks_are_health_checks() {
+    for (file, checks) in [(BY_KEY, 100), (OPTIONAL_KEY, 300)] {
+        let mut site = Site::new(file);
+        let ping = RawRequest { target: b"/api/_ping?full", ..HEALTH_CHECK };
+        assert_eq!(site.serve(40, &[(5, HEALTH_CHECK), (5, ping)]), "");
+        let home = RawRequest { target: b"/", ..HEALTH_CHECK };
+        assert_eq!(site.serve(checks - 1, &[(1, home)]), "");
+        let found = site.serve(1, &[(1, home)]);
         assert_only_notice(&found, "missing_attribute", "no check has had `key`");
     }
 }
@@ -547,10 +565,11 @@ fn a_key_that_only_peers_get_is_missing_once_there_is_more_than_health_checks() 
     peer.serve(1, &[(1, KEYED)]);
     let pages = [b"/?a", b"/?b", b"/?c", b"/?d", b"/?e"]
         .map(|target| (1, RawRequest { target, ..HEALTH_CHECK }));
-    for visitors in [&pages[..], &[(1, ANONYMOUS)], &[(8, HEALTH_CHECK)]] {
+    let probe = RawRequest { target: b"/lb", ..HEALTH_CHECK };
+    for visitors in [&pages[..], &[(1, ANONYMOUS)], &[(8, probe)]] {
         let mut site = Site::new(BY_KEY);
         site.node.learn_values(&peer.node.needed_values());
-        assert_eq!(site.serve(200, &[(3, HEALTH_CHECK)]), "");
+        assert_eq!(site.serve(200, &[(3, probe)]), "");
         assert_eq!(site.serve(5, &[(1, ANONYMOUS)]), "", "a scanner");
         assert_only_notice(&site.serve(95, visitors), "missing_attribute", "they lack `key`");
     }
@@ -578,6 +597,7 @@ fn a_correct_setup_never_gets_a_notice() {
         }
         assert!(!site.has_had_notice, "{name}: {}", site.notices());
     }
+    assert_eq!(Site::new(BY_ADDRESS).check(200, "GET /healthz"), "", "in a middleware");
     assert_eq!(Site::new(LOGIN).check(200, "GET /"), "", "a rare path");
     assert_eq!(Site::new(&LOGIN.replace("POST /", "")).check(200, ""), "", "a rare name");
 }

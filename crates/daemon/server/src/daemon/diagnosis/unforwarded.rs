@@ -184,7 +184,6 @@ mod tests {
                 gateways: GatewayCounts { forwarded, unforwarded, reports_wanted, reported },
                 sample: Default::default(),
                 has_endpoints: true,
-                values: &[],
             };
             found = Found::default();
             watch.poll(&seen, &mut found);
