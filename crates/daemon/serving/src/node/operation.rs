@@ -64,8 +64,6 @@ fn kind_of(operation: &Operation<'_>) -> usize {
     }
 }
 
-/// Returns the caller that `operation` targets, or `None` if it targets a network.
-#[deny(clippy::wildcard_enum_match_arm)]
 /// Refuses a row of `top` such as `tenant:MASK`. No caller has that key, so its ban would stop nobody.
 fn refuse_row(key: &[u8]) -> Result<(), OperationError> {
     if key.len() > MASK_BYTES && key.windows(MASK_BYTES).any(is_mask) {
@@ -75,6 +73,8 @@ fn refuse_row(key: &[u8]) -> Result<(), OperationError> {
     Ok(())
 }
 
+/// Returns the caller that `operation` targets, or `None` if it targets a network.
+#[deny(clippy::wildcard_enum_match_arm)]
 fn caller_of<'o>(operation: &'o Operation<'_>) -> Option<Request<'o>> {
     match operation {
         Operation::Reset { request, .. }
