@@ -94,7 +94,15 @@ fn tokens(line: &str) -> Vec<Token<'_>> {
     let mut tokens = Vec::new();
     let mut rest = line.trim_start();
     while !rest.is_empty() {
-        let (token, after) = first_token(rest);
+        let follows_space = line[..line.len() - rest.len()].ends_with(' ');
+        let (token, after) = match rest.strip_prefix('-') {
+            // A sign belongs to its number, unlike the hyphen in `edge-2`.
+            Some(number) if follows_space && number.starts_with(|it: char| it.is_ascii_digit()) => {
+                let (word, after) = rest.split_at(1 + first_word(number).0.len());
+                (Token::Text(word), after)
+            }
+            _ => first_token(rest),
+        };
         match (tokens.last_mut(), token) {
             // `14 min 48 s` is one duration, but two columns of a table are further apart.
             (Some(Token::Duration { ms }), Token::Duration { ms: more })
@@ -182,6 +190,12 @@ fn accepts_what_may_differ() {
     ] {
         assert!(leeway.accepts(shown, PRINTED), "{shown}");
     }
+}
+
+#[test]
+fn a_sign_belongs_to_its_number() {
+    assert!(Leeway::any(&["0.0"]).accepts("edge-2 0.0", "edge-2 -0.001"));
+    assert!(!Leeway::NONE.accepts("edge-2 0.001", "edge-2 -0.001"));
 }
 
 #[test]
