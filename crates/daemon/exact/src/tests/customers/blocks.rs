@@ -1,5 +1,5 @@
 //! Judges the blocks of one key from its clients' answers. The quotations are from
-//! `docs/guide/lockouts.md` and `docs/reference/rare-cases.md`, unless they name another page.
+//! the manual of release 0.9.0, which describes these cases in more detail than the present one.
 
 use limiter::{OnExpiry, Reason};
 
@@ -194,7 +194,7 @@ impl Attempts<'_> {
     }
 
     /// A withdrawal ends a block "unless the key spends again before the leader has heard of that
-    /// block", says `docs/reference/rare-cases.md`.
+    /// block", says that manual.
     fn may_spend_after_withdrawal(&self) -> bool {
         let mut withdrawn = self.calls.iter().filter(|call| call.may_be_withdrawn());
         let Some(late) = withdrawn.next() else { return false };

@@ -1,7 +1,7 @@
 //! Bounds the usage of one key from what its clients have done in one round.
 //!
 //! The bounds part only where the manual says that a change may be late or lost. The quotations
-//! are from `docs/guide/exact.md` and `docs/reference/rare-cases.md`, unless they name another page.
+//! are from the manual of release 0.9.0, which describes these cases in more detail.
 
 use limiter::OnExpiry;
 
@@ -229,8 +229,7 @@ impl<'r> Charges<'r> {
         }
     }
 
-    /// Adds how a reservation ends. The quotations here are from `docs/guide/reservations.md` and
-    /// `docs/reference/rare-cases.md`.
+    /// Adds how a reservation ends.
     fn add_settlement(&mut self, call: Call, grant: Charge) {
         let round = self.round;
         let returns_on_expiry = round.file.on_expiry == OnExpiry::Return;

@@ -30,7 +30,7 @@ pub(super) struct Account {
 #[derive(Clone, Copy, Debug, Default)]
 struct BucketHistory {
     /// It may hold a part of a withdrawn unit: "a part of the charge has refilled by then, and the
-    /// node withdraws only the rest", says `docs/reference/rare-cases.md`.
+    /// node withdraws only the rest", says the manual of release 0.9.0.
     has_residue: bool,
     /// The most usage that it can have had.
     peak: i64,

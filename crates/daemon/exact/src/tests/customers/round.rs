@@ -23,7 +23,7 @@ const STRAYS: usize = 12;
 /// A suspension ends this long before the storm, which has the midnight in its middle.
 const WAKING_MS: u64 = 2_500;
 /// A restarted keeper settles once it "has been in contact with all members for two seconds", says
-/// `docs/reference/rare-cases.md`. The rest is for the leader, and for the blocks that follow.
+/// the manual of release 0.9.0. The rest is for the leader, and for the blocks that follow.
 const SETTLING_MS: u64 = 3_500;
 /// Without faults, only reservations must expire, and blocks and withdrawals arrive.
 const CALM_SETTLING_MS: u64 = TTL_MS + WAIT_MS_MAX;
