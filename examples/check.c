@@ -1,7 +1,7 @@
 /* Sends one check to rlnode's unix stream socket: check SOCKET ENDPOINT KEY
  *
  * Exits with 0 if the request is allowed, 1 if it is denied, and 2 without a decision.
- * crates/core/wire/client-protocol.md specifies the frames. */
+ * crates/wire/client-protocol.md specifies the frames. */
 #define _POSIX_C_SOURCE 200809L
 #include <errno.h>
 #include <inttypes.h>

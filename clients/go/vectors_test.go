@@ -15,7 +15,7 @@ import (
 
 // This file tests the codec and the normal form against the vectors that all clients share.
 
-const vectorFolder = "../../crates/core/wire/tests/frame/vectors/"
+const vectorFolder = "../../crates/wire/tests/frame/vectors/"
 
 type meanings struct {
 	Requests, Replies, Settlements, Errors []vector
@@ -217,7 +217,7 @@ func TestDecodesAnErrorFrameOfAnyVersion(t *testing.T) {
 }
 
 func TestNormalisesTheSharedPaths(t *testing.T) {
-	table := readFile(t, "../../tests/node/paths.tsv") + "/caf\xe9\t/caf%E9"
+	table := readFile(t, "../../tests/daemon/paths.tsv") + "/caf\xe9\t/caf%E9"
 	for _, line := range strings.Split(table, "\n") {
 		sent, normal, _ := strings.Cut(line, "\t")
 		if got := Normalise(sent); got != normal {

@@ -1,5 +1,5 @@
 -- Forwards nginx's requests to the node, which reads them, and reports their responses.
--- See docs/connect/recipes/nginx-lua.md, and "Gateways" in crates/core/wire/client-protocol.md.
+-- See docs/connect/recipes/nginx-lua.md, and "Gateways" in crates/wire/client-protocol.md.
 --
 -- The link to the node and the failure modes are those of rlnode_nginx.lua. A request's state is in the variables of
 -- contrib/nginx/lua-http.conf, because an internal redirect keeps them and clears `ngx.ctx`.

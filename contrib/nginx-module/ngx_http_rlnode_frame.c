@@ -1,4 +1,4 @@
-/* Encodes and decodes frames, without I/O. See crates/core/wire/client-protocol.md. */
+/* Encodes and decodes frames, without I/O. See crates/wire/client-protocol.md. */
 
 #include "ngx_http_rlnode.h"
 

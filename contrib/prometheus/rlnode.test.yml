@@ -1,5 +1,5 @@
 # Each alert is quiet before its fault, and fires after it.
-# tests/node/clients/alert_intervals.rs tries other intervals, and the events that must fire nothing.
+# tests/daemon/integrations/alert_intervals.rs tries other intervals, and the events that must fire nothing.
 rule_files: [rlnode.rules.yml]
 evaluation_interval: 15s
 tests:

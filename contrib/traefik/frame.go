@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// This file has the frames under "Middleware" and "Report" in crates/core/wire/client-protocol.md.
+// This file has the frames under "Middleware" and "Report" in crates/wire/client-protocol.md.
 // It does no I/O.
 
 const (

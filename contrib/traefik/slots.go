@@ -6,7 +6,7 @@ import (
 )
 
 // This file holds the slots of a request in concurrency limits, as "Slots" in
-// crates/core/wire/client-protocol.md specifies.
+// crates/wire/client-protocol.md specifies.
 
 const (
 	// A settlement has the reservation's id as its key, then a 0 and the time to live.

@@ -1,6 +1,6 @@
 """Measures rlnode and writes docs/internals/figures.md.
 
-Needs `dist` binaries, the programs that bench/README.md lists, and a quiet Linux
+Needs `dist` binaries, the programs that rlbench/README.md lists, and a quiet Linux
 machine. The sections of the page take about fourteen minutes. One without stored
 results keeps its text. The section `build` is measured only if named, and is printed.
 Exits with 1 if the page lacks a required measurement. If any run is broken, it exits
@@ -34,7 +34,7 @@ PAGE_NAMES = [
 ]
 PAGE = [BY_NAME[name] for name in PAGE_NAMES]
 INTRODUCTION = """`scripts/figures` generates this page; do not edit it.
-[bench/README.md](../../bench/README.md) explains the methods, and has the commands for
+[rlbench/README.md](../../rlbench/README.md) explains the methods, and has the commands for
 all other figures. All processes share one machine, so no figure
 includes a real network. The packages have the build profile `dist`, and `cargo install`
 has `release`, which optimises less."""
@@ -79,7 +79,7 @@ def parse_arguments() -> argparse.Namespace:
     for program in (program for section in chosen for program in section.programs):
         if not (options.binaries / program).is_file():
             remedy = (
-                "bench/README.md says how to build it"
+                "rlbench/README.md says how to build it"
                 if program.startswith("rlbench-")
                 else "run `cargo build --profile dist --workspace`"
             )

@@ -32,7 +32,7 @@ SECTIONS = [
         their idle use, and then with it. Batches replace pings, so a light load can cost
         less than none. `script` is one Redis under the same checks. In a separate
         phase, one key of each limit floods all members for 12 s. The price is N - 1
-        overdrafts. [bench/README.md](../../bench/README.md#busy) has the method.""",
+        overdrafts. [rlbench/README.md](../../rlbench/README.md#busy) has the method.""",
         BUSY_COMMANDS,
     ),
     Section(
@@ -46,7 +46,7 @@ SECTIONS = [
         lower bound if the scripted peers fell behind first. In the last, the hosts
         count a flood of ten million keys in all three limits by sampling, and
         `standalone` is a node that gets the checks of one host and shares nothing.
-        [bench/README.md](../../bench/README.md#sync) has the method.""",
+        [rlbench/README.md](../../rlbench/README.md#sync) has the method.""",
         SIZING_COMMANDS,
     ),
 ]

@@ -182,7 +182,7 @@ SECTIONS = [
         send no rate limit headers, other alternatives at most three, and rlnode five.
         The node is standalone for the clients, the middleware and Traefik, and otherwise
         a member of three. Figures are medians of five to seven rounds.
-        [bench/README.md](../../bench/README.md#interfaces) has the method.""",
+        [rlbench/README.md](../../rlbench/README.md#interfaces) has the method.""",
         list(SOURCES),
         interfaces,
         programs=["rlnode", "rlbench", "rlbench-clients"],

@@ -14,7 +14,7 @@ from pathlib import Path
 from .runner import ROOT
 
 HOST = "127.0.0.1"
-SCRIPT = "bench/src/server/token_bucket.lua"
+SCRIPT = "rlbench/src/server/token_bucket.lua"
 START_SECONDS_MAX = 30
 # Figures would otherwise depend on where the processes run.
 ON_FIRST_CPU = ["taskset", "--cpu-list", str(min(os.sched_getaffinity(0)))]

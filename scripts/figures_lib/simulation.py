@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from .page import NOT_MEASURED, Json, Reader, Section, shell, table
 from .runner import ROOT
 
-FINDS = "crates/tools/sim/src/attack/finds.txt"
+FINDS = "crates/sim/src/attack/finds.txt"
 # The simulator writes the category of each find as a comment above it.
 FIND = re.compile(
     r"^# N=(\d+), (\w+), a (large|small) burst\n(?:attack|search) (\d+) ",

@@ -16,7 +16,7 @@ fn frames_of_nodes_are_as_they_were() {
     let mut promises = Promises::new(LOSS);
     for line in text("peers/vectors.txt").lines() {
         let (name, expected) = line.split_once(' ').expect("a name, a length and a hash");
-        let frame = written(&format!("../../crates/core/wire/tests/peer/vectors/{name}"));
+        let frame = written(&format!("../../crates/wire/tests/peer/vectors/{name}"));
         let found = format!("{} {:016x}", frame.len(), fnv(&frame));
         let other = (found != expected).then(|| "its bytes are others".to_owned());
         let unread = decode_peer(&frame).err().map(|error| format!("{error:?}"));

@@ -150,14 +150,15 @@ struct Targets {
     targets: BTreeSet<String>,
 }
 
-/// Many targets log only faults that a test cannot cause, so this reads the sources. The house rules
+/// Many targets log only faults that a test cannot cause, so this reads the sources. The rules in tests/repo
 /// make every log call name a `LOG_TARGET`, and the compiler reports one that no call uses.
 #[test]
 fn every_log_target_is_listed_and_still_in_use() {
     let Targets { loss, targets } = data("logs/targets.toml");
     let _promises = Promises::new(&loss);
     let mut declared = BTreeSet::new();
-    let mut paths = vec![Path::new(env!("CARGO_MANIFEST_DIR")).join("crates")];
+    let mut paths =
+        Vec::from(["crates", "src"].map(|it| Path::new(env!("CARGO_MANIFEST_DIR")).join(it)));
     while let Some(path) = paths.pop() {
         if let Ok(entries) = fs::read_dir(&path) {
             paths.extend(entries.map(|entry| entry.expect("a readable folder").path()));

@@ -8,7 +8,7 @@
 //! | `console` | [`sessions`]: its commands print what it shows | a marker, and a line in its page's set-up |
 //!
 //! The tables of calls have their tests in `tests/cookbook`, and the recipes of gateways and
-//! clients in `tests/node/clients`.
+//! clients in `tests/daemon/integrations`.
 
 mod commands;
 mod configurations;

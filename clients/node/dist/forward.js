@@ -1,6 +1,6 @@
 "use strict";
 // Encodes the records of middleware: a forwarded request, and the report of its response
-// (crates/core/wire/client-protocol.md#middleware). This module does no I/O.
+// (crates/wire/client-protocol.md#middleware). This module does no I/O.
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.HeaderList = void 0;
 exports.encodeForward = encodeForward;

@@ -1,6 +1,6 @@
 "use strict";
 // Reports a response to the node, whose limits may count it by its status or its bytes
-// (crates/core/wire/client-protocol.md#report).
+// (crates/wire/client-protocol.md#report).
 Object.defineProperty(exports, "__esModule", { value: true });
 exports.reportResponse = reportResponse;
 const forward_js_1 = require("./forward.js");

@@ -1,5 +1,5 @@
 // Encodes the records of middleware: a forwarded request, and the report of its response
-// (crates/core/wire/client-protocol.md#middleware). This module does no I/O.
+// (crates/wire/client-protocol.md#middleware). This module does no I/O.
 
 import type { IncomingHttpHeaders } from "node:http";
 import {

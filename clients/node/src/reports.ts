@@ -1,5 +1,5 @@
 // Reports a response to the node, whose limits may count it by its status or its bytes
-// (crates/core/wire/client-protocol.md#report).
+// (crates/wire/client-protocol.md#report).
 
 import type { Client } from "./client.js";
 import { encodeReport } from "./forward.js";

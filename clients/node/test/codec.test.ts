@@ -31,7 +31,7 @@ interface CheckMeaning {
   max_wait_us: number | null;
 }
 
-const VECTORS = "crates/core/wire/tests/frame/vectors";
+const VECTORS = "crates/wire/tests/frame/vectors";
 const meanings = JSON.parse(readRepository(`${VECTORS}/meanings.json`)) as {
   requests: (Vector & { checks: CheckMeaning[] })[];
   replies: (Vector & { answers: object[] })[];

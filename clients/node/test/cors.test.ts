@@ -1,4 +1,4 @@
-// The bounds of the memory of preflights. tests/node/clients/middleware.rs shows it at work.
+// The bounds of the memory of preflights. tests/daemon/integrations/middleware.rs shows it at work.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";

@@ -1,8 +1,8 @@
-// The application of tests/node/clients/middleware.rs, which describes its routes.
+// The application of tests/daemon/integrations/middleware.rs, which describes its routes.
 //
 // Usage: shop.mjs PACKAGE, where PACKAGE names a release of express or fastify.
 // SHOP_MODE=login counts by outcome, and SHOP_MODE=own refuses in its own words.
-// SHOP_MODE=policy is the application of tests/node/clients/policy.
+// SHOP_MODE=policy is the application of tests/daemon/integrations/policy.
 
 import { readFile } from "node:fs/promises";
 import { createRequire } from "node:module";

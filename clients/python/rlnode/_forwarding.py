@@ -1,6 +1,6 @@
 """The records by which middleware forwards a request and reports its response. It does no I/O.
 
-crates/core/wire/client-protocol.md specifies them.
+crates/wire/client-protocol.md specifies them.
 """
 
 import re

@@ -1,9 +1,9 @@
-"""The application of tests/node/clients/middleware.rs, which describes its routes.
+"""The application of tests/daemon/integrations/middleware.rs, which describes its routes.
 
 Usage: shop.py fastapi|django|flask uvicorn|trio|gunicorn|eventlet
 
 SHOP_MODE=login counts by outcome, and SHOP_MODE=own refuses in its own words.
-SHOP_MODE=policy is the application of tests/node/clients/policy.
+SHOP_MODE=policy is the application of tests/daemon/integrations/policy.
 SHOP_KEY_HEADER names another header for the key.
 """
 

@@ -16,10 +16,10 @@ from rlnode._forwarding import Forward, HeaderList, Verdict, decode_verdict, enc
 from rlnode._model import Reserved
 
 ROOT = Path(__file__).parents[3]
-VECTORS = ROOT / "crates/core/wire/tests/frame/vectors"
+VECTORS = ROOT / "crates/wire/tests/frame/vectors"
 MEANINGS = json.loads((VECTORS / "meanings.json").read_bytes())
 RESERVATIONS = json.loads((VECTORS / "reservations.json").read_bytes())
-PATHS = (ROOT / "tests/node/paths.tsv").read_bytes().splitlines()
+PATHS = (ROOT / "tests/daemon/paths.tsv").read_bytes().splitlines()
 
 Json = dict[str, Any]
 # The fields of an answer that no vector sets.

@@ -14,7 +14,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let corpus = root.join("corpus");
     let mut stream = Vec::new();
-    for entry in fs::read_dir(root.join("../../crates/core/wire/tests/frame/vectors"))? {
+    for entry in fs::read_dir(root.join("../../crates/wire/tests/frame/vectors"))? {
         let path = entry?.path();
         if path.extension().is_none_or(|extension| extension != "hex") {
             continue;
@@ -32,7 +32,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     seed(&corpus, "reply_frame", "statuses", &statuses())?;
     seed(&corpus, "reply_frame", "busy", &busy())?;
 
-    for entry in fs::read_dir(root.join("../../crates/core/wire/tests/peer/vectors"))? {
+    for entry in fs::read_dir(root.join("../../crates/wire/tests/peer/vectors"))? {
         let path = entry?.path();
         let frame = vector(&fs::read_to_string(&path)?)?;
         let name =

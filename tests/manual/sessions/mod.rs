@@ -54,10 +54,10 @@ set_ups! {
 
 /// The pages whose sessions another test runs, and that test.
 const RUN_ELSEWHERE: [(&str, &str); 5] = [
-    ("README.md", "tests/node/readme.rs"),
-    ("docs/connect/envoy-descriptors.md", "tests/node/clients/manual.rs"),
-    ("docs/connect/java.md", "tests/node/clients/tls.rs"),
-    ("docs/guide/choosing.md", "tests/node/commands/init.rs"),
+    ("README.md", "tests/daemon/readme.rs"),
+    ("docs/connect/envoy-descriptors.md", "tests/daemon/integrations/manual.rs"),
+    ("docs/connect/java.md", "tests/daemon/integrations/tls.rs"),
+    ("docs/guide/choosing.md", "tests/daemon/commands/init.rs"),
     ("docs/guide/reservations.md", "tests/cookbook/commands.rs"),
 ];
 

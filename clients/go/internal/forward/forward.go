@@ -1,5 +1,5 @@
 // Package forward lets the middleware forward HTTP requests through a client, without adding to the
-// client's public API. crates/core/wire/client-protocol.md specifies the records under "Middleware".
+// client's public API. crates/wire/client-protocol.md specifies the records under "Middleware".
 package forward
 
 import (

@@ -1,4 +1,4 @@
-//! Tests both clients over plain TCP. `tests/node/client_contract` covers TLS, with real nodes.
+//! Tests both clients over plain TCP. `tests/daemon/client_contract` covers TLS, with real nodes.
 
 use std::fs;
 use std::io::{ErrorKind, Read, Write};

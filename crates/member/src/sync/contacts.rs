@@ -1,7 +1,7 @@
 //! The contact list, in which a node tells its peers where it sees other nodes.
 //!
 //! Gossip carries one address per node, which a node on a wildcard can only guess. A contact list
-//! has addresses that are known to work. `crates/core/wire/peer-protocol.md` specifies the format.
+//! has addresses that are known to work. `crates/wire/peer-protocol.md` specifies the format.
 
 use std::fmt;
 use std::net::SocketAddr;

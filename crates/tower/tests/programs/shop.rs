@@ -1,6 +1,6 @@
-//! The application of tests/node/clients/middleware.rs, which describes its routes. It listens on
+//! The application of tests/daemon/integrations/middleware.rs, which describes its routes. It listens on
 //! `$PORT`, asks the node at `$RLNODE_ADDR`, and serves the folder `$FILES`. `$SHOP_MODE` selects the
-//! variants of tests/node/clients/outcomes.rs.
+//! variants of tests/daemon/integrations/outcomes.rs.
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -85,7 +85,7 @@ fn login_shop(limit: RateLimitLayer) -> Router {
         .layer(limit.outcome(Outcome::failures([401, 403])))
 }
 
-/// The application of tests/node/clients/policy.
+/// The application of tests/daemon/integrations/policy.
 async fn as_asked(headers: HeaderMap, _body: Bytes) -> Response<String> {
     let values = |name| headers.get_all(name).iter().filter_map(|it| it.to_str().ok());
     let mut response = Response::builder().status(values("answer-status").next().unwrap_or("200"));

@@ -1,4 +1,4 @@
-//! Tests the layer in front of an axum router. `tests/node` covers real nodes and members.
+//! Tests the layer in front of an axum router. `tests/daemon` covers real nodes and members.
 
 use std::convert::Infallible;
 use std::net::{SocketAddr, UdpSocket};

@@ -1,4 +1,4 @@
-//! Tests counting by outcome and the application's own refusal, in process. `tests/node` covers nodes,
+//! Tests counting by outcome and the application's own refusal, in process. `tests/daemon` covers nodes,
 //! and `tests/contract` a member.
 
 use std::collections::VecDeque;

@@ -2,7 +2,7 @@
 //
 // It listens on 127.0.0.1:$PORT, asks the node at $RLNODE_ADDR, and serves the folder $FILES. Each
 // handler counts its runs, and GET /runs reports their sum. $SHOP_MODE selects the variants of
-// tests/node/clients/outcomes.rs, and $SHOP_KEY_HEADER names another header for the key.
+// tests/daemon/integrations/outcomes.rs, and $SHOP_KEY_HEADER names another header for the key.
 package main
 
 import (
@@ -124,7 +124,7 @@ func loginRoutes(limit func(http.Handler) http.Handler) http.Handler {
 	return mux
 }
 
-// asAsked is the application of tests/node/clients/policy.
+// asAsked is the application of tests/daemon/integrations/policy.
 func asAsked(w http.ResponseWriter, r *http.Request) {
 	_, _ = io.Copy(io.Discard, r.Body)
 	for _, line := range r.Header.Values("Answer-Header") {
