@@ -69,10 +69,14 @@ fn assert_log_is_read(program: &Path, arguments: &str, configuration: &str) -> S
 /// Asserts that a `log` of [`assert_log_is_read`] has all values. Its probes have no key.
 #[track_caller]
 fn assert_values_are_read(log: &str) {
-    let report = replay(POLICY, log);
+    // The report masks so long a key. Only its exact bytes match this further limit.
+    let of_key = format!("[[limit]]\nname = 'd'\nshadow = true\nrate = '1/h'\nkeys = ['{KEY}']");
+    let report = replay(&format!("{POLICY}\n{of_key}"), log);
     let limits = &report["limits"];
+    assert_eq!(limits[3]["shadow_denied"], 3, "{log}");
     assert_eq!([&limits[0]["shadow_denied"], &limits[1]["shadow_denied"]], [3, 2], "{log}");
-    assert_eq!(limits[0]["most_denied"][0]["key"], format!("{KEY} {AGENT} 7 localhost"));
+    let values = limits[0]["most_denied"][0]["key"].as_str().expect("a key");
+    assert!(values.ends_with(&format!(" {AGENT} 7 localhost")), "{values}");
     let absent = report["trace"]["absent"].as_array().expect("a list");
     let names: Vec<_> = absent.iter().map(|it| &it["name"]).collect();
     assert_eq!(names, ["item", "key"], "{log}");
