@@ -74,7 +74,7 @@ const USAGE: &str = "rlnode-sim runs whole clusters on virtual clocks and a virt
 Default sizes:   2, 3, 5, 7, 10, 32, 50 (tables omit 7 and 32)
 Search classes:  fault-free, delays, large-costs, faults, clients
 Modes:           default, balanced (tables and searches run both, and a replay the first)
-Suites:          search, gateways, lives
+Suites:          search, gateways, lives, sampling
 Attack classes:  undisturbed, disturbed
 Algorithms:      token-bucket, leaky-bucket, leaky-queue, fixed-window, sliding-window, sliding-log
 ";

@@ -239,7 +239,7 @@ impl LoginCaller {
         if least <= units {
             self.race_reservations(client.driver);
         }
-        // `accuracy.md`: the node rounds a partly refilled unit up.
+        // The node rounds a partly refilled unit up.
         let is_level = self.key.entry(client.driver, client.node).algorithm.is_bucket();
         if is_level && units == 1 && least <= 0 {
             client.driver.oracle.doubt(answer);
