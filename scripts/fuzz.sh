@@ -41,13 +41,13 @@ done
 # These flags add the coverage counters that guide libFuzzer. With --target, cargo does not apply
 # them to build scripts and procedural macros.
 host=$(rustc -vV | sed -n 's/^host: //p')
-export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$PWD/target}
+export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$PWD/../../target}
 RUSTFLAGS="--cfg fuzzing -Cpasses=sancov-module \
 -Cllvm-args=-sanitizer-coverage-level=4 \
 -Cllvm-args=-sanitizer-coverage-inline-8bit-counters \
 -Cllvm-args=-sanitizer-coverage-pc-table \
 -Cllvm-args=-sanitizer-coverage-trace-compares" \
-    cargo build --locked --release --target "$host" --bins
+    cargo build --locked --profile fuzz --target "$host" --features build --bins
 ((seconds > 0)) || exit 0
 
 artifacts=$PWD/artifacts
@@ -57,7 +57,7 @@ mkdir -p "$artifacts"
 
 # Fuzzes target $1 and writes its report to a separate log.
 fuzz() {
-    local target=$1 binary=$CARGO_TARGET_DIR/$host/release/$1
+    local target=$1 binary=$CARGO_TARGET_DIR/$host/fuzz/$1
     local corpus=$PWD/corpus/$target finds=$scratch/$target log=$scratch/$target.log
     local packed=$scratch/$target.packed
     mkdir -p "$corpus" "$finds" "$packed"

@@ -4,9 +4,7 @@ use clap::{Args, Parser, Subcommand};
 use load_test::error::BenchError;
 
 use crate::command::in_process::InProcessOptions;
-use crate::command::{
-    added, busy, exact, flood, in_process, load, overshoot, reservations, storage, sync,
-};
+use crate::command::{added, busy, flood, in_process, load, overshoot, storage, sync};
 use crate::report::{Output, OutputOptions, Report};
 use crate::server::EchoOptions;
 
@@ -22,21 +20,17 @@ pub(crate) struct Cli {
 /// A benchmark.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Time per check of rlnode, governor and rateguard, alternately in one process
+    /// Time per check of rlnode and governor, alternately in one process
     Core(InProcessOptions),
     /// Throughput, latency and CPU per check for each listener, and memory per key
     Load(Box<Measured<load::LoadOptions>>),
     /// File size, startup time, CPU and latency of a node with storage
     Storage(Measured<storage::StorageOptions>),
-    /// CPU and memory per reservation, on a standalone node, a member and its peer
-    Reservations(Measured<reservations::ReservationOptions>),
-    /// Latency and throughput of an exact limit, next to a Valkey that syncs each write
-    Exact(Measured<exact::ExactOptions>),
     /// The behaviour of a node that gets more keys than fit under its memory cap
     Flood(Measured<flood::FloodOptions>),
     /// Overshoot and utilisation of a cluster under various workloads and faults
     Overshoot(Box<Measured<overshoot::OvershootOptions>>),
-    /// Both errors and the CPU of local and balanced limits, on healthy and on throttled members
+    /// Both errors and the CPU of default and balanced limits, on healthy and on throttled members
     Busy(Measured<busy::BusyOptions>),
     /// The cost of a large cluster to one real member, whose peers are scripted
     Sync(Measured<sync::SyncOptions>),
@@ -72,8 +66,6 @@ impl Command {
             Self::Core(options) => Err(in_process::exec(&options)),
             Self::Load(it) => it.by(load::run),
             Self::Storage(it) => it.by(storage::run),
-            Self::Reservations(it) => it.by(reservations::run),
-            Self::Exact(it) => it.by(exact::run),
             Self::Flood(it) => it.by(flood::run),
             Self::Overshoot(it) => it.by(overshoot::run),
             Self::Busy(it) => it.by(busy::run),

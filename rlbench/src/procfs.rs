@@ -241,24 +241,6 @@ fn parse_bytes(text: &str, field: &str) -> Option<u64> {
     kib.checked_mul(BYTES_PER_KIB)
 }
 
-/// Raises the limit of open files of this process and its children to the hard limit.
-///
-/// # Errors
-/// Fails with `advice` if that is below `needed`.
-pub(crate) fn raise_open_files(needed: u64, advice: &str) -> Result<(), BenchError> {
-    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-    let limit = getrlimit(Resource::Nofile);
-    if let Some(maximum) = limit.maximum.filter(|&maximum| maximum < needed) {
-        return Err(BenchError::new(format!(
-            "the bench and the node need {needed} open files each, but the hard limit is \
-             {maximum}; {advice}"
-        )));
-    }
-    let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
-    setrlimit(Resource::Nofile, raised)
-        .map_err(|error| BenchError::because("cannot raise the limit of open files", error))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

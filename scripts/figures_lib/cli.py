@@ -26,6 +26,7 @@ SECTIONS = [
 BY_NAME = {section.name: section for section in SECTIONS}
 PAGE_NAMES = [
     "interfaces",
+    "in-process",
     "three-limits",
     "busy-hosts",
     "sizing",

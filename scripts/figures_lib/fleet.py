@@ -6,7 +6,7 @@ BUSY = "rlbench busy --redis-server redis-server"
 BUSY_COMMANDS = [
     # Two CPUs carry the balanced limits of 16 members only under a lighter load.
     f"{BUSY} --members 16 --rate 30",
-    f"{BUSY} --members 16 --rate 1000 --limits local --no-flood",
+    f"{BUSY} --members 16 --rate 1000 --limits default --no-flood",
 ]
 SIZING = "rlbench sync --duration 3s"
 # With the default keys, a fast machine would reach their limit before its ceiling.
@@ -24,15 +24,14 @@ SIZING_COMMANDS = [
 SECTIONS = [
     Section(
         "Busy hosts",
-        """Real members get single checks with the default wait: a third each of first
-        logins, pages of four calls and pages of six, all far below their limits. In
-        `local` rows, the pages have the overdraft and `when_late` that `fit_limits`
-        chooses, and the login has an overdraft of 1. Throttled
-        members stop for 30 ms of every 100. CPU is that of all members together, less
-        their idle use, and then with it. Batches replace pings, so a light load can cost
-        less than none. `script` is one Redis under the same checks. In a separate
-        phase, one key of each limit floods all members for 12 s. The price is N - 1
-        overdrafts. [rlbench/README.md](../../rlbench/README.md#busy) has the method.""",
+        """Real members get single checks from legitimate clients: a third each of first
+        logins (`5/15m`), pages of four calls (`10/s`) and pages of six (`100/min`).
+        The limits have the default settings, or `overdraft = 0` in the `balanced` rows.
+        Throttled members stop for 30 ms of every 100. CPU time is that of all members
+        together, including their idle use. In a separate phase, one key of each limit
+        floods all members for 12 s. `overdrafts` is the sum of the overdrafts of all
+        members but one. [rlbench/README.md](../../rlbench/README.md#busy) has the
+        method.""",
         BUSY_COMMANDS,
     ),
     Section(

@@ -1,7 +1,17 @@
-"""The section about the CPU time and memory of three limits."""
+"""The sections about a check inside a process, and about three limits."""
 
-from .page import Section
+from collections.abc import Iterator
 
+from .page import Json, Reader, Section, table
+
+IN_PROCESS = "rlbench core 1k 1m --threads 1 --json"
+VARIANTS = {
+    "single": "rlnode",
+    "batch": "rlnode, batches of 16",
+    "member": "rlnode in a cluster",
+    "governor-string": "governor",
+    "governor-tuned": "governor, tuned",
+}
 THREE_LIMITS = (
     "rlbench load --three-limits --member --keys 100000 --zipf 1"
     " --redis --redis-server valkey-server --warmup 200ms --runs 7"
@@ -9,7 +19,31 @@ THREE_LIMITS = (
     " --window 8 --duration 1s --settle 30s"
 )
 
+
+def times(report: Json) -> str:
+    rows = []
+    for case in report["cases"]:
+        measured = {it["variant"]: it["ns_per_check"] for it in case["variants"]}
+        cells = {label: measured[name] for name, label in VARIANTS.items()}
+        rows.append({"keys": case["keys"], **cells})
+    return table(rows)
+
+
+def in_process(reader: Reader) -> Iterator[str]:
+    yield reader.block(IN_PROCESS, times)
+
+
 SECTIONS = [
+    Section(
+        "In process",
+        """Nanoseconds per check of one token bucket inside a Rust program, on one thread.
+        governor 0.10.4 has its default settings and `String` keys, or a faster hash and
+        byte arrays when tuned. [rlbench/README.md](../../rlbench/README.md#core) has
+        the method.""",
+        [IN_PROCESS],
+        in_process,
+        programs=["rlbench", "rlbench-core"],
+    ),
     Section(
         "Three limits",
         """Each check meets a bucket per key, a bucket per address and a calendar month.

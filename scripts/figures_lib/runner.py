@@ -20,7 +20,12 @@ NGINX_MODULE = "scripts/nginx-module"
 
 # Exit status 1 of these benchmarks means a missed target. That is a result, and a retry
 # would select the better figure. For every other command it means a broken run.
-WITH_TARGETS = ("rlbench added", "rlbench busy", "rlbench sync --ceiling")
+WITH_TARGETS = (
+    "rlbench added",
+    "rlbench busy",
+    "rlbench core",
+    "rlbench sync --ceiling",
+)
 # Whatever the exit status, a run is broken if it prints such a line.
 BROKEN_LINE = re.compile(
     r"^\W*(?:BROKEN|MISSED|STUCK)\b.*|^\|.*\b(?:inf|nan|NaN)\b.*", re.MULTILINE

@@ -44,9 +44,9 @@ impl CoreCase {
     pub(crate) fn variants(self) -> &'static [Variant] {
         match self {
             Self::Hot | Self::Thousand | Self::Million => {
-                &[Single, Batch, Member, MemberBatch, GovernorString, GovernorTuned, Rateguard]
+                &[Single, Batch, Member, MemberBatch, GovernorString, GovernorTuned]
             }
-            // rateguard cannot track so many keys, and filling the members takes too long.
+            // Filling the members takes too long.
             Self::TenMillion => &[Single, Batch, GovernorString, GovernorTuned],
             Self::Limits => &[Single, Limits10, Limits100, Limits1000],
             Self::Matching => &[Single, Matching2, Matching4, Matching10],

@@ -1,4 +1,4 @@
-//! Puts rlnode, governor and rateguard behind one interface for timing.
+//! Puts rlnode and governor behind one interface for timing.
 
 use std::num::NonZeroU32;
 
@@ -6,7 +6,6 @@ use dashmap::DashMap;
 use governor::clock::DefaultClock;
 use governor::state::InMemoryState;
 use governor::{DefaultKeyedRateLimiter, RateLimiter};
-use tokio::runtime::{Builder, Runtime};
 
 use crate::CoreResult;
 use crate::case::rate_per_s;
@@ -15,9 +14,6 @@ use crate::keys::{KEY_BYTES, KeyList};
 use crate::rlnode::RlnodeLimiter;
 use crate::variant::Variant;
 
-/// rateguard's largest table. It refuses to start in a case with more keys.
-const TRACKED_KEYS: usize = 1 << 20;
-
 type TunedMap = DashMap<[u8; KEY_BYTES], InMemoryState, ahash::RandomState>;
 
 /// The limiter of a variant.
@@ -25,12 +21,6 @@ pub(crate) enum Competitor {
     Rlnode(Box<RlnodeLimiter>, Stopwatch),
     GovernorString(DefaultKeyedRateLimiter<String>),
     GovernorTuned(RateLimiter<[u8; KEY_BYTES], TunedMap, DefaultClock>),
-    Rateguard {
-        guard: rateguard::Guard,
-        /// This runtime never runs. rateguard's background task would scan its table during the
-        /// turns of other limiters, and take a CPU from them.
-        _runtime: Runtime,
-    },
 }
 
 impl Competitor {
@@ -43,13 +33,6 @@ impl Competitor {
             Variant::GovernorTuned => {
                 let (map, clock) = (TunedMap::default(), DefaultClock::default());
                 Self::GovernorTuned(RateLimiter::new(quota, map, clock))
-            }
-            Variant::Rateguard => {
-                let runtime = Builder::new_current_thread().enable_all().build()?;
-                let _context = runtime.enter();
-                let builder = rateguard::Guard::builder().bind("127.0.0.1:0").limit(u32::MAX);
-                let guard = builder.tracked_keys(TRACKED_KEYS.max(keys.try_into()?)).spawn()?;
-                Self::Rateguard { guard, _runtime: runtime }
             }
             _ => Self::Rlnode(Box::new(RlnodeLimiter::new(variant, keys)?), Stopwatch::start()),
         })
@@ -64,9 +47,6 @@ impl Competitor {
             }
             Self::GovernorTuned(limiter) => {
                 keys.bytes().iter().filter(|key| limiter.check_key(key).is_ok()).count()
-            }
-            Self::Rateguard { guard, .. } => {
-                keys.texts().filter(|key| guard.check(key).is_allowed()).count()
             }
         };
         match keys.len() - admitted {

@@ -1,5 +1,5 @@
 //! The program behind `rlbench core`. It calls limiters directly, without sockets. It is separate
-//! from `rlbench`, so that the project never has to build other limiters.
+//! from `rlbench`, so that the project's tests need not build the alternatives.
 #![expect(clippy::float_arithmetic, reason = "floats only report figures and decide no request")]
 
 mod case;
@@ -21,11 +21,11 @@ use clap::Parser;
 /// An error is only a message for the user.
 type CoreResult<T> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
-/// Benchmarks of rlnode's limiter, with governor and rateguard for comparison.
+/// Benchmarks of rlnode's limiter, with governor for comparison.
 #[derive(Debug, Parser)]
 #[command(bin_name = "rlbench", max_term_width = 100)]
 enum CoreCommand {
-    /// Time per check of rlnode, governor and rateguard, alternately in one process
+    /// Time per check of rlnode and governor, alternately in one process
     Core(timing::TimingOptions),
 }
 

@@ -9,11 +9,10 @@ use crate::report::{GoalResult, Page, Report, Table, median};
 use crate::variant::{Variant, name_of};
 
 /// Each goal: its name, the case and threads, a variant and its baseline, and their highest ratio.
-const GOALS: [(&str, CoreCase, u8, [Variant; 2], f64); 6] = {
+const GOALS: [(&str, CoreCase, u8, [Variant; 2], f64); 5] = {
     use {CoreCase::*, Variant::*};
     [
         ("single check, 1M keys / governor String", Million, 1, [Single, GovernorString], 0.55),
-        ("single check, 1M keys / rateguard", Million, 1, [Single, Rateguard], 1.2),
         ("single check, 1,000 keys / governor String", Thousand, 1, [Single, GovernorString], 2.0),
         ("batch of 16, 1M keys / governor tuned", Million, 1, [Batch, GovernorTuned], 0.8),
         ("one hot key, two threads / governor String", Hot, 2, [Single, GovernorString], 2.0),

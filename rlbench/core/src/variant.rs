@@ -5,7 +5,7 @@ use std::fmt;
 use clap::ValueEnum;
 use serde::{Serialize, Serializer};
 
-/// A limiter under measurement. All but the last three are rlnode.
+/// A limiter under measurement. All but the last two are rlnode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub(crate) enum Variant {
     /// Single checks of one token bucket
@@ -42,14 +42,12 @@ pub(crate) enum Variant {
     GovernorString,
     /// governor 0.10.4 with ahash, and byte arrays as keys
     GovernorTuned,
-    /// rateguard 0.7.4 without peers
-    Rateguard,
 }
 
 impl Variant {
     /// The variants that the others are compared with.
-    pub(crate) const BASELINES: [Self; 4] =
-        [Self::Single, Self::GovernorString, Self::GovernorTuned, Self::Rateguard];
+    pub(crate) const BASELINES: [Self; 3] =
+        [Self::Single, Self::GovernorString, Self::GovernorTuned];
 
     /// Whether the limiter is a cluster member.
     pub(crate) fn is_member(self) -> bool {

@@ -1,4 +1,4 @@
-//! `rlbench busy`: what honest callers and floods get from local and from balanced limits, and what
+//! `rlbench busy`: what legitimate callers and floods get from default and from balanced limits, and what
 //! a check costs all members together.
 
 use std::path::{Path, PathBuf};
@@ -25,11 +25,11 @@ use crate::traffic::LoadTarget;
 use crate::traffic::codec::BucketScript;
 use crate::traffic::playback::{self, FrameRecord, RequestNames, ScheduledFrame};
 
-/// Each gets a third of the honest checks. A key's number selects its limit, by its remainder.
+/// Each gets a third of the legitimate checks. A key's number selects its limit, by its remainder.
 const MIX: [MixedLimit; 3] = [
-    MixedLimit { rate: "5/15m", calls: 1, written_overdraft: Some(1) },
-    MixedLimit { rate: "10/s", calls: 4, written_overdraft: None },
-    MixedLimit { rate: "100/min", calls: 6, written_overdraft: None },
+    MixedLimit { rate: "5/15m", calls: 1 },
+    MixedLimit { rate: "10/s", calls: 4 },
+    MixedLimit { rate: "100/min", calls: 6 },
 ];
 /// The calls of a page are this far apart, so that no client or server can batch them.
 const CALL_GAP_NS: u64 = 2 * NS_PER_MS;
@@ -38,8 +38,6 @@ const LEAD_NS: u64 = 500 * NS_PER_MS;
 const FLOOD_NS: u64 = 12 * NS_PER_S;
 /// A flooding key asks all members at once, this often. On two members, that is four times `10/s`.
 const FLOOD_GAP_NS: u64 = 50 * NS_PER_MS;
-/// The goal for the CPU is for this many members.
-const CPU_GOAL_MEMBERS: usize = 8;
 
 /// The options of `rlbench busy`. Their bounds keep a run below five million checks.
 #[derive(Clone, Debug, Args)]
@@ -49,47 +47,47 @@ pub(crate) struct BusyOptions {
           value_parser = value_parser!(u64).range(2..=64))]
     members: Vec<u64>,
     /// The kinds of limits to measure
-    #[arg(long, value_delimiter = ',', default_value = "local,balanced", value_name = "KIND,...")]
+    #[arg(
+        long,
+        value_delimiter = ',',
+        default_value = "default,balanced",
+        value_name = "KIND,..."
+    )]
     limits: Vec<LimitKind>,
-    /// Honest checks per second at each member: 10 to 2500
+    /// Legitimate checks per second at each member: 10 to 2500
     #[arg(long, default_value_t = 100, value_name = "CHECKS/S",
           value_parser = value_parser!(u64).range(10..=2_500))]
     rate: u64,
-    /// Length of the honest load, and of the idle time before it: 1 to 30
+    /// Length of the legitimate load: 1 to 30
     #[arg(long, default_value_t = 4, value_name = "SECONDS",
           value_parser = value_parser!(u64).range(1..=30))]
     seconds: u64,
     /// Leave out the floods
     #[arg(long)]
     no_flood: bool,
-    /// Seed of the honest checks' times and members
+    /// Seed of the legitimate checks' times and members
     #[arg(long, default_value_t = 1, value_name = "NUMBER")]
     seed: u64,
-    /// Also send the honest checks to this Redis or Valkey
+    /// Also send the legitimate checks to this Redis or Valkey
     #[arg(long, value_name = "PATH")]
     redis_server: Option<PathBuf>,
     /// Path of rlnode [default: next to this program]
     #[arg(long, value_name = "PATH")]
     rlnode: Option<PathBuf>,
-    /// Path of another rlnode, which runs the balanced limits
-    #[arg(long, value_name = "PATH")]
-    before: Option<PathBuf>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum LimitKind {
-    /// With `overdraft` and `when_late`
-    Local,
-    /// Without them
+    /// With the default `overdraft` and `when_late`
+    Default,
+    /// With `overdraft = 0`
     Balanced,
 }
 
-/// A token bucket, and the calls of one honest caller.
+/// A token bucket, and the calls of one legitimate caller.
 struct MixedLimit {
     rate: &'static str,
     calls: u64,
-    /// What the manual writes for a login. Other limits are local by the choice of `fit_limits`.
-    written_overdraft: Option<u32>,
 }
 
 /// The result of `rlbench busy`.
@@ -101,21 +99,19 @@ pub(crate) struct BusyReport {
     goals: Vec<GoalResult>,
 }
 
-/// The honest load on one cluster, or on Redis with a connection for each member.
+/// The legitimate load on one cluster, or on Redis with a connection for each member.
 #[derive(Debug, Default, Serialize)]
 struct HonestRun {
     members: usize,
-    /// `local`, `balanced` or `script`.
+    /// `default`, `balanced` or `Redis script`.
     limits: &'static str,
-    version: String,
     is_throttled: bool,
     /// Of all members together.
     checks_per_s: u64,
     denied_percent: f64,
     undecided_percent: f64,
-    /// Of all processes of the server, less their idle use.
+    /// Of all processes of the server, including what they would use without checks.
     cpu_us_per_check: f64,
-    cpu_us_per_check_with_idle: f64,
     nodes: Option<NodeFigures>,
 }
 
@@ -129,7 +125,7 @@ struct FloodRun {
     admitted: u64,
     exact: u64,
     /// The overdrafts of all members but one.
-    price: u64,
+    overdrafts: u64,
 }
 
 /// Runs the command. Each phase gets a new cluster, so that none inherits hot buckets or late peers.
@@ -156,17 +152,16 @@ pub(crate) fn run(options: &BusyOptions) -> Result<BusyReport, BenchError> {
             honest.push(options.on_redis(program, members, &frames)?);
         }
     }
-    let goals = goals(&honest, &floods, options.before.is_some());
+    let goals = goals(&honest, &floods);
     Ok(BusyReport { machine: Machine::this(), honest, floods, goals })
 }
 
 impl BusyOptions {
     fn start(&self, members: usize, kind: LimitKind) -> Result<LocalCluster, BenchError> {
-        let before = self.before.as_deref().filter(|_| kind == LimitKind::Balanced);
         let limits =
             MIX.iter().enumerate().map(|(index, limit)| limit.to_toml(index, kind, members));
         let cluster = LocalCluster::start(&LocalClusterConfig {
-            program: before.or(self.rlnode.as_deref()),
+            program: self.rlnode.as_deref(),
             pins: None,
             nodes: members,
             relay: None,
@@ -187,31 +182,25 @@ impl BusyOptions {
         frames: &[ScheduledFrame],
     ) -> Result<HonestRun, BenchError> {
         let mut cluster = self.start(members, kind)?;
-        let version = cluster.nodes()[0].status()?.version;
         let targets = targets(&cluster);
         let length_ns = self.seconds * NS_PER_S;
         let steps = throttle_steps(if is_throttled { members } else { 0 }, length_ns);
-        let mut phase = |frames: &[ScheduledFrame]| {
-            let before = ClusterReading::of(&cluster)?;
-            let started_ns = clock::now_ns();
-            let seen = thread::scope(|scope| {
-                let playing = scope.spawn(|| play(frames, &targets, started_ns));
-                for step in &steps {
-                    clock::wait_until(started_ns + step.at_ns);
-                    cluster.perform(step)?;
-                }
-                playing.join().unwrap_or_else(|panic| panic::resume_unwind(panic))
-            })?;
-            clock::wait_until(started_ns + length_ns);
-            let elapsed_ns = clock::now_ns() - started_ns;
-            let nodes = ClusterReading::of(&cluster)?.since(&before, frames.len() as u64);
-            Ok::<_, BenchError>((seen, nodes, elapsed_ns))
-        };
-        let (_, idle, _) = phase(&[])?;
-        let (seen, nodes, elapsed_ns) = phase(frames)?;
-        let cpu_ns = |percent: f64| percent / 100.0 * members as f64 * elapsed_ns as f64;
-        let run = self.count(members, &seen, cpu_ns(nodes.cpu_percent), cpu_ns(idle.cpu_percent));
-        Ok(HonestRun { limits: kind.as_str(), version, is_throttled, nodes: Some(nodes), ..run })
+        let before = ClusterReading::of(&cluster)?;
+        let started_ns = clock::now_ns();
+        let seen = thread::scope(|scope| {
+            let playing = scope.spawn(|| play(frames, &targets, started_ns));
+            for step in &steps {
+                clock::wait_until(started_ns + step.at_ns);
+                cluster.perform(step)?;
+            }
+            playing.join().unwrap_or_else(|panic| panic::resume_unwind(panic))
+        })?;
+        clock::wait_until(started_ns + length_ns);
+        let elapsed_ns = clock::now_ns() - started_ns;
+        let nodes = ClusterReading::of(&cluster)?.since(&before, frames.len() as u64);
+        let cpu_ns = nodes.cpu_percent / 100.0 * members as f64 * elapsed_ns as f64;
+        let run = self.count(members, &seen, cpu_ns);
+        Ok(HonestRun { limits: kind.as_str(), is_throttled, nodes: Some(nodes), ..run })
     }
 
     fn on_redis(
@@ -225,22 +214,16 @@ impl BusyOptions {
         let redis = Server::start_redis_with(RedisConfig::plain(program), script)?;
         let pid = redis.pid().expect("the bench has started it");
         let targets = vec![redis.target(LoadListener::Redis).expect("it has a port"); members];
-        let phase = |frames: &[ScheduledFrame]| {
-            let before = ProcessActivity::of(pid)?;
-            let started_ns = clock::now_ns();
-            let seen = play(frames, &targets, started_ns)?;
-            clock::wait_until(started_ns + self.seconds * NS_PER_S);
-            Ok::<_, BenchError>((seen, ProcessActivity::of(pid)?.cpu_ns_since(&before) as f64))
-        };
-        let (_, idle_ns) = phase(&[])?;
-        let (seen, cpu_ns) = phase(frames)?;
-        let run = self.count(members, &seen, cpu_ns, idle_ns);
-        let name = program.file_name().expect("a program has a name").display();
-        Ok(HonestRun { limits: "script", version: format!("{name} {}", redis.version), ..run })
+        let before = ProcessActivity::of(pid)?;
+        let started_ns = clock::now_ns();
+        let seen = play(frames, &targets, started_ns)?;
+        clock::wait_until(started_ns + self.seconds * NS_PER_S);
+        let cpu_ns = ProcessActivity::of(pid)?.cpu_ns_since(&before) as f64;
+        Ok(HonestRun { limits: "Redis script", ..self.count(members, &seen, cpu_ns) })
     }
 
-    /// The figures that any server has. It has used `cpu_ns` with the checks, and `idle_ns` without.
-    fn count(&self, members: usize, seen: &[FrameRecord], cpu_ns: f64, idle_ns: f64) -> HonestRun {
+    /// The figures that any server has.
+    fn count(&self, members: usize, seen: &[FrameRecord], cpu_ns: f64) -> HonestRun {
         let checks = seen.len() as u64;
         let denied: u64 = seen.iter().map(|it| it.answered.denied).sum();
         let decided = denied + seen.iter().map(|it| it.answered.allowed).sum::<u64>();
@@ -249,8 +232,7 @@ impl BusyOptions {
             checks_per_s: self.rate * members as u64,
             denied_percent: percent(denied, checks),
             undecided_percent: percent(checks - decided, checks),
-            cpu_us_per_check: (cpu_ns - idle_ns) / 1e3 / decided.max(1) as f64,
-            cpu_us_per_check_with_idle: cpu_ns / 1e3 / decided.max(1) as f64,
+            cpu_us_per_check: cpu_ns / 1e3 / decided.max(1) as f64,
             ..HonestRun::default()
         }
     }
@@ -259,19 +241,16 @@ impl BusyOptions {
 impl LimitKind {
     fn as_str(self) -> &'static str {
         match self {
-            Self::Local => "local",
+            Self::Default => "default",
             Self::Balanced => "balanced",
         }
     }
 }
 
 impl MixedLimit {
-    /// The `overdraft` and `when_late` of the local limit. The file must spell them out, because
-    /// `fit_limits` would take the endpoint that selects the limit for that of a login.
-    fn local_settings(&self, members: usize) -> (u32, &'static str) {
-        if let Some(overdraft) = self.written_overdraft {
-            return (overdraft, "deny");
-        }
+    /// The default `overdraft` and `when_late` of this rate. The file must spell them out, because
+    /// the node would take the endpoint that selects the limit for that of a login.
+    fn default_settings(&self, members: usize) -> (u32, &'static str) {
         let rate = config::parse_rate(self.rate).expect("the mix has valid rates");
         let quota = Quota::TokenBucket { rate, burst: rate.count };
         let leeway = limiter::internals::QuotaFit::new(members).leeway(&quota, None);
@@ -283,11 +262,11 @@ impl MixedLimit {
 
     fn to_toml(&self, index: usize, kind: LimitKind, members: usize) -> String {
         let rate = self.rate;
-        let (overdraft, when_late) = self.local_settings(members);
+        let (overdraft, when_late) = self.default_settings(members);
         let limit =
             format!("[[limit]]\nname = 'l{index}'\nendpoint = '/{index}'\nrate = '{rate}'\n");
         match kind {
-            LimitKind::Local => {
+            LimitKind::Default => {
                 format!("{limit}overdraft = {overdraft}\nwhen_late = '{when_late}'\n")
             }
             LimitKind::Balanced => format!("{limit}overdraft = 0\n"),
@@ -310,7 +289,7 @@ impl FloodRun {
             let decided = own().filter(|it| it.answered.allowed + it.answered.denied > 0);
             let passed = decided.filter_map(|it| it.sent_ns).filter(|ns| exact.try_spend(*ns, 1));
             let overdraft =
-                if kind == LimitKind::Local { limit.local_settings(members).0 } else { 0 };
+                if kind == LimitKind::Default { limit.default_settings(members).0 } else { 0 };
             Self {
                 members,
                 limits: kind.as_str(),
@@ -318,7 +297,7 @@ impl FloodRun {
                 asked: own().count() as u64,
                 admitted: own().map(|it| it.answered.allowed).sum(),
                 exact: passed.count() as u64,
-                price: u64::from(overdraft) * (members as u64 - 1),
+                overdrafts: u64::from(overdraft) * (members as u64 - 1),
             }
         };
         (0..).zip(&MIX).map(of_key).collect()
@@ -367,28 +346,21 @@ fn play(
     playback::run(frames, targets, &names, started_ns)
 }
 
-/// Judges the worst run of the local limits, by each goal that has a run.
-fn goals(honest: &[HonestRun], floods: &[FloodRun], has_before: bool) -> Vec<GoalResult> {
-    let [local, balanced] = [LimitKind::Local, LimitKind::Balanced].map(LimitKind::as_str);
+/// Judges the worst run of the default limits, by each goal that has a run.
+fn goals(honest: &[HonestRun], floods: &[FloodRun]) -> Vec<GoalResult> {
+    let default = LimitKind::Default.as_str();
     let worst = |figure: fn(&HonestRun, NodeFigures) -> f64| {
-        let runs = honest.iter().filter(|it| it.limits == local);
+        let runs = honest.iter().filter(|it| it.limits == default);
         runs.filter_map(|it| Some(figure(it, it.nodes?))).reduce(f64::max)
     };
-    let floods = floods.iter().filter(|it| it.limits == local);
-    let flood = floods.map(|it| it.admitted.saturating_sub(it.price) as f64 / it.exact as f64);
-    let cpu_us = |limits| {
-        let case = (CPU_GOAL_MEMBERS, limits, false);
-        let run = honest.iter().find(|it| (it.members, it.limits, it.is_throttled) == case);
-        run.filter(|_| has_before).map(|it| it.cpu_us_per_check)
-    };
-    let cpu = cpu_us(local).zip(cpu_us(balanced)).map(|(now, before)| now / before);
+    let floods = floods.iter().filter(|it| it.limits == default);
+    let flood = floods.map(|it| it.admitted.saturating_sub(it.overdrafts) as f64 / it.exact as f64);
     let denied = worst(|it, _| it.denied_percent + it.undecided_percent);
     let goals = [
-        ("local: honest checks that waited, %", worst(|_, it| it.deferred_percent), 0.1),
-        ("local: honest checks that were denied or undecided, %", denied, 0.1),
-        ("local: batches/s of a member", worst(|_, it| it.batches_per_s), 6.5),
-        ("local: a flood, less the price / an exact limiter", flood.reduce(f64::max), 1.05),
-        ("CPU per check of 8 healthy members: local / balanced of --before", cpu, 0.25),
+        ("default: legitimate checks that waited, %", worst(|_, it| it.deferred_percent), 0.1),
+        ("default: legitimate checks that were denied or undecided, %", denied, 0.1),
+        ("default: batches/s of a member", worst(|_, it| it.batches_per_s), 6.5),
+        ("default: a flood, less the overdrafts / an exact limiter", flood.reduce(f64::max), 1.05),
     ];
     let judge = |(what, measured, goal): (_, Option<f64>, _)| {
         measured.map(|measured| GoalResult::at_most(what, measured, goal))
@@ -402,14 +374,12 @@ impl Report for BusyReport {
             .column("members", |it| it.members)
             .column("checks/s in all", |it| it.checks_per_s)
             .label("limits", |it| it.limits)
-            .label("version", |it| it.version.clone())
             .label("hosts", |it| if it.is_throttled { "throttled" } else { "healthy" })
             .column("waited %", |it| it.nodes.map(|it| it.deferred_percent))
             .column("denied %", |it| it.denied_percent)
             .column("undecided %", |it| it.undecided_percent)
             .column("batches/s", |it| it.nodes.map(|it| it.batches_per_s))
             .column("CPU µs/check", |it| it.cpu_us_per_check)
-            .column("with idle use", |it| it.cpu_us_per_check_with_idle)
             .column("machine idle %", |it| it.nodes.map(|it| it.idle_percent));
         let floods = Table::of(&self.floods)
             .column("members", |it| it.members)
@@ -418,8 +388,8 @@ impl Report for BusyReport {
             .column("asked", |it| it.asked)
             .column("admitted", |it| it.admitted)
             .column("exact limiter", |it| it.exact)
-            .column("price", |it| it.price);
-        Page::new(format!("honest callers, and then floods of 12 s, on {}", self.machine))
+            .column("overdrafts", |it| it.overdrafts);
+        Page::new(format!("legitimate callers, and then floods of 12 s, on {}", self.machine))
             .table(honest)
             .table(floods)
             .table(GoalResult::table(&self.goals))
@@ -445,14 +415,14 @@ mod tests {
     }
 
     #[test]
-    fn the_local_limits_follow_the_fleet() {
-        let settings = |members| MIX.map(|limit| limit.local_settings(members));
+    fn the_default_limits_follow_the_fleet() {
+        let settings = |members| MIX.map(|limit| limit.default_settings(members));
         assert_eq!(settings(3), [(1, "deny"), (8, "allow"), (8, "allow")]);
-        assert_eq!(settings(16), [(1, "deny"), (8, "allow"), (6, "allow")]);
+        assert_eq!(settings(16), [(0, "deny"), (8, "allow"), (6, "allow")]);
     }
 
     #[test]
-    fn a_flood_misses_its_goal_only_beyond_the_price() {
+    fn a_flood_misses_its_goal_only_beyond_the_overdrafts() {
         let frames = flood_frames(3);
         let floods = |logins: usize| {
             let sent = |it: &ScheduledFrame| {
@@ -463,27 +433,24 @@ mod tests {
             let mut seen: Vec<_> = frames.iter().map(sent).collect();
             let first = frames.iter().zip(&mut seen).filter(|(it, _)| it.key == 0).take(logins);
             first.for_each(|(_, it)| (it.answered.allowed, it.answered.denied) = (1, 0));
-            FloodRun::all(3, LimitKind::Local, &frames, &seen)
+            FloodRun::all(3, LimitKind::Default, &frames, &seen)
         };
         assert_eq!(Vec::from_iter(floods(0).iter().map(|it| it.exact)), [5, 130, 120]);
-        assert_eq!([7, 8].map(|it| goals(&[], &floods(it), false)[0].is_met), [true, false]);
+        assert_eq!([7, 8].map(|it| goals(&[], &floods(it))[0].is_met), [true, false]);
     }
 
     #[test]
-    fn only_local_limits_are_judged_and_their_cpu_only_beside_an_earlier_build() {
-        let run = |limits, denied_percent, cpu_us_per_check| HonestRun {
-            members: 8,
+    fn only_default_limits_are_judged() {
+        let run = |limits, denied_percent| HonestRun {
             limits,
             denied_percent,
-            cpu_us_per_check,
             nodes: Some(NodeFigures::default()),
             ..HonestRun::default()
         };
-        let missed = |denied_percent, cpu_us, has_before| {
-            let runs = [run("local", denied_percent, cpu_us), run("balanced", 9.0, 100.0)];
-            goals(&runs, &[], has_before).iter().filter(|it| !it.is_met).count()
+        let missed = |denied_percent| {
+            let runs = [run("default", denied_percent), run("balanced", 9.0)];
+            goals(&runs, &[]).iter().filter(|it| !it.is_met).count()
         };
-        assert_eq!([missed(0.1, 25.0, true), missed(0.1, 26.0, false)], [0, 0]);
-        assert_eq!([missed(0.2, 25.0, true), missed(0.1, 26.0, true)], [1, 1]);
+        assert_eq!([missed(0.1), missed(0.2)], [0, 1]);
     }
 }

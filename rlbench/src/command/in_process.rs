@@ -1,5 +1,5 @@
-//! `rlbench core`: hands over to the program in `rlbench/core`, which links the other limiters and
-//! therefore has its own workspace.
+//! `rlbench core`: hands over to the program in `rlbench/core`, which links the alternatives and
+//! is therefore built only on request.
 
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
@@ -9,8 +9,7 @@ use clap::Args;
 use load_test::error::BenchError;
 
 const PROGRAM: &str = "rlbench-core";
-const BUILD: &str =
-    "cargo build --profile dist --manifest-path rlbench/core/Cargo.toml --target-dir target";
+const BUILD: &str = "cargo build --profile dist -p rlbench-core --features build";
 
 /// The arguments of a command that the other program parses, including `--help`.
 #[derive(Clone, Debug, Args)]
@@ -34,7 +33,6 @@ pub(crate) fn exec(options: &InProcessOptions) -> BenchError {
 
 #[cfg(test)]
 mod tests {
-
     use super::*;
 
     #[test]

@@ -2,11 +2,9 @@
 
 pub(crate) mod added;
 pub(crate) mod busy;
-pub(crate) mod exact;
 pub(crate) mod flood;
 pub(crate) mod in_process;
 pub(crate) mod load;
 pub(crate) mod overshoot;
-pub(crate) mod reservations;
 pub(crate) mod storage;
 pub(crate) mod sync;

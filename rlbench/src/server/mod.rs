@@ -2,8 +2,8 @@
 
 mod cost;
 mod echo;
+mod members;
 mod node;
-mod pair;
 mod preload;
 mod redis;
 
@@ -20,7 +20,6 @@ use serde::Serialize;
 pub(crate) use self::cost::{ClusterReading, NodeFigures};
 pub(crate) use self::echo::EchoOptions;
 pub(crate) use self::node::{GivenNode, NodeConfig};
-pub(crate) use self::pair::NodePair;
 pub(crate) use self::preload::{PreloadMemory, per_key, preload, preload_from};
 pub(crate) use self::redis::RedisConfig;
 use crate::procfs::{self, ProcessActivity};

@@ -10,7 +10,7 @@ use load_test::local::{LocalNode, NodeSpec, OptionalListener, PROGRAM};
 use load_test::pin::{CpuList, Pins};
 use rustix::process::Pid;
 
-use super::pair::{start_members, wait_for_hold};
+use super::members::{start_members, wait_for_hold};
 use super::{LoadListener, Server, ServerKind};
 use crate::traffic::LoadTarget;
 use crate::traffic::codec::{Codec, PageCodec, RedisCommand};

@@ -19,8 +19,6 @@ use crate::traffic::codec::{BucketScript, Codec, RedisCommand};
 
 const TOKEN_BUCKET: &str = include_str!("token_bucket.lua");
 const THREE_LIMITS: &str = include_str!("three_limits/redis.lua");
-const IN_MEMORY: &[&str] = &["--appendonly", "no"];
-const DURABLE: &[&str] = &["--appendonly", "yes", "--appendfsync", "always"];
 /// The timeout of a setup command.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Longest reply to such a command.
@@ -82,20 +80,7 @@ impl Server {
         config: RedisConfig<'_>,
         bucket: impl FnOnce(&str) -> BucketScript,
     ) -> Result<Self, BenchError> {
-        Self::spawn_redis(config, IN_MEMORY, TOKEN_BUCKET, |digest| Codec::Redis(bucket(digest)))
-    }
-
-    /// Like [`Server::start_redis`], but each write reaches the disk before its reply.
-    ///
-    /// # Errors
-    /// Fails if it is not installed or does not start.
-    pub(crate) fn start_durable_redis(
-        program: &Path,
-        limit: LoadLimit,
-    ) -> Result<Self, BenchError> {
-        Self::spawn_redis(RedisConfig::plain(program), DURABLE, TOKEN_BUCKET, |digest| {
-            Codec::Redis(BucketScript::new(digest, limit.period_ms, limit.burst))
-        })
+        Self::spawn_redis(config, TOKEN_BUCKET, |digest| Codec::Redis(bucket(digest)))
     }
 
     /// Like [`Server::start_redis`], with a script for [`super::THREE_LIMITS`].
@@ -105,7 +90,7 @@ impl Server {
     pub(crate) fn start_redis_with_three_limits(
         config: RedisConfig<'_>,
     ) -> Result<Self, BenchError> {
-        Self::spawn_redis(config, IN_MEMORY, THREE_LIMITS, |digest| {
+        Self::spawn_redis(config, THREE_LIMITS, |digest| {
             Codec::Command(RedisCommand::ThreeLimits(digest.into()))
         })
     }
@@ -113,7 +98,6 @@ impl Server {
     /// Starts Redis, and makes `script` the command of a check. `codec` gets the script's digest.
     fn spawn_redis(
         config: RedisConfig<'_>,
-        persistence: &[&str],
         script: &str,
         codec: impl FnOnce(&str) -> Codec,
     ) -> Result<Self, BenchError> {
@@ -132,8 +116,7 @@ impl Server {
             .args(["--bind", "127.0.0.1", "--port", &port.to_string()])
             .arg("--unixsocket")
             .arg(&unix)
-            .args(["--save", "", "--daemonize", "no"])
-            .args(persistence)
+            .args(["--save", "", "--appendonly", "no", "--daemonize", "no"])
             .arg("--dir")
             .arg(folder.path());
         let process = Process::start("redis", &mut command, &folder, cpus)?;

@@ -1,4 +1,4 @@
-//! Runs `rlbench load`, `storage` and `reservations` briefly on real nodes.
+//! Runs `rlbench load` and `storage` briefly on real nodes.
 
 use std::process::Command;
 
@@ -31,15 +31,6 @@ fn compares_a_storing_node_with_a_plain_one() {
     assert_positive(case, &["plain", "storing"], "p99_us");
     assert_eq!(case["restored_keys"], 5_000);
     assert!(case["file_bytes"].as_u64() > Some(5_000 * 8), "{case:#}");
-}
-
-#[test]
-#[ignore = "slow: scripts/gate clusters"]
-fn measures_each_step_of_a_reservation() {
-    let report = report_of("reservations --count 500");
-    for figure in ["check_us", "reserve_us", "renew_us", "commit_us"] {
-        assert_positive(&report, &["alone", "member", "peer"], figure);
-    }
 }
 
 #[test]

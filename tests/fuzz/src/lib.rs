@@ -4,6 +4,7 @@
 //! `scripts/fuzz.sh` builds and runs the targets. Their seeds are in `corpus/TARGET`;
 //! `examples/seed_corpus.rs` generates those of the frame targets.
 
+#[cfg(feature = "build")]
 pub use libfuzzer_sys::fuzz_target;
 
 /// A cursor over a fuzz input. It yields zeros once exhausted, so every input is a valid test case.

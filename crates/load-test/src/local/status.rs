@@ -33,8 +33,6 @@ pub struct ClusterExcerpt {
     pub reached: usize,
     /// Partitions that the node detected.
     pub splits: u64,
-    /// Buckets that found no room for their replication state.
-    pub rows_full: u64,
 }
 
 /// A node's metrics at one moment, as Prometheus text.

@@ -6,14 +6,7 @@ use wire::{FrameError, RequestWriter, ServerFrame, decode_reply, frame_length};
 
 use super::{ENDPOINT, ReplyCounts};
 
-pub(super) fn encode(
-    out: &mut Vec<u8>,
-    id: u64,
-    keys: &mut Keys,
-    checks: usize,
-    is_padded: bool,
-    max_wait_us: Option<u32>,
-) {
+pub(super) fn encode(out: &mut Vec<u8>, id: u64, keys: &mut Keys, checks: usize, is_padded: bool) {
     let mut frame = RequestWriter::new(out, id);
     for _ in 0..checks {
         let (key, address) = keys.next_caller();
@@ -21,7 +14,7 @@ pub(super) fn encode(
         if let Some(address) = &address {
             request = request.with_attribute(b"ip", address.as_bytes());
         }
-        let written = frame.check(&request, max_wait_us);
+        let written = frame.check(&request, None);
         debug_assert!(written.is_ok(), "the command line bounds the checks of a frame");
     }
     let frame = if is_padded { frame.pad_for_reply() } else { frame };
@@ -74,7 +67,7 @@ mod tests {
     #[test]
     fn a_request_is_a_frame_with_a_check_per_key() {
         let mut out = Vec::new();
-        encode(&mut out, 7, &mut Keys::sequence(0, 10), 3, false, None);
+        encode(&mut out, 7, &mut Keys::sequence(0, 10), 3, false);
         let frame = RequestFrame::decode(&out).unwrap();
         assert_eq!((frame.id, frame.len()), (7, 3));
         for (number, check) in (0..).zip(frame.checks()) {
@@ -88,7 +81,7 @@ mod tests {
     #[test]
     fn a_padded_request_covers_its_reply() {
         let mut out = Vec::new();
-        encode(&mut out, 7, &mut Keys::sequence(0, 10), 1, true, None);
+        encode(&mut out, 7, &mut Keys::sequence(0, 10), 1, true);
         assert!(RequestFrame::decode(&out).unwrap().covers_reply());
     }
 

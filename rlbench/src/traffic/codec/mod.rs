@@ -25,8 +25,6 @@ pub(crate) enum Codec {
         /// Pads requests to the length of their reply, as a node requires for UDP beyond loopback.
         is_padded: bool,
     },
-    /// A frame whose checks may be deferred for a second.
-    PatientFrame,
     /// A request frame that comes back unchanged. Its checks count as allowed.
     Echo,
     /// `POST /v1/check` of rlnode.
@@ -91,9 +89,8 @@ impl Codec {
         now_ms: u64,
     ) {
         match self {
-            Self::Frame { is_padded } => frame::encode(out, id, keys, checks, *is_padded, None),
-            Self::PatientFrame => frame::encode(out, id, keys, checks, false, Some(1_000_000)),
-            Self::Echo => frame::encode(out, id, keys, checks, false, None),
+            Self::Frame { is_padded } => frame::encode(out, id, keys, checks, *is_padded),
+            Self::Echo => frame::encode(out, id, keys, checks, false),
             Self::Http => http::encode(out, keys, checks),
             Self::Get(page) => page.encode(out, keys, checks),
             Self::Redis(bucket) => bucket.encode(out, keys, checks, now_ms),
@@ -112,9 +109,7 @@ impl Codec {
         checks: usize,
     ) -> Result<Option<ReplyCounts>, CodecError> {
         match self {
-            Self::Frame { .. } | Self::PatientFrame => {
-                frame::read(bytes, checks).map_err(CodecError::Frame)
-            }
+            Self::Frame { .. } => frame::read(bytes, checks).map_err(CodecError::Frame),
             Self::Echo => frame::read_echo(bytes, checks).map_err(CodecError::Frame),
             Self::Http => http::read(bytes, checks).map_err(CodecError::Http),
             Self::Get(page) => page.read(bytes, checks).map_err(CodecError::Http),
