@@ -76,6 +76,11 @@ pub(super) fn lockouts(reader: &mut Reader) {
     reader.follow("blocked", &Terminal::at(&node));
 }
 
+pub(super) fn pacing(reader: &mut Reader) {
+    let node = Node::start(&Config::new(reader.page.code("toml", "processes")));
+    reader.follow("pause", &Terminal::at(&node));
+}
+
 pub(super) fn policies(reader: &mut Reader) {
     let terminal = Terminal::without_node();
     terminal.write("cluster.toml", reader.page.code("toml", "file"));

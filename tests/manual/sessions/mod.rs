@@ -38,6 +38,7 @@ set_ups! {
     "docs/guide/exact.md" => guide::exact,
     "docs/guide/how-it-works.md" => guide::how_it_works,
     "docs/guide/lockouts.md" => guide::lockouts,
+    "docs/guide/pacing.md" => guide::pacing,
     "docs/guide/policies.md" => guide::policies,
     "docs/operate/cluster.md" => members::cluster,
     "docs/operate/customers.md" => standalone::customers,
