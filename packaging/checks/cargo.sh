@@ -24,7 +24,8 @@ cargo install --locked --root git --git "file://$work/source" rlnode
 flood git
 
 claim "it installs from the packaged crates"
-cargo package --locked --workspace --no-verify --manifest-path source/Cargo.toml --target-dir packaged
+cargo package --locked --workspace --exclude={rlbench,rlbench-core,rlnode-fuzz} --no-verify \
+    --manifest-path source/Cargo.toml --target-dir packaged
 mkdir unpacked
 for crate in packaged/package/*.crate; do tar -xzf "$crate" -C unpacked; done
 # The crates are in no registry, so these patches stand in for one.
