@@ -1,4 +1,4 @@
-//! Runs the Rust examples against real nodes. `clients/languages.rs` holds the web applications in
+//! Runs the Rust examples against real nodes. `integrations/languages.rs` holds the web applications in
 //! Python and Node to the same expectations.
 
 use std::net::SocketAddr;

@@ -82,7 +82,7 @@ pub(super) struct ReportArgs {
     /// that `rlnode explain --verbose` gives, plus what an overdraft adds, and none of it may last]
     #[arg(long, value_name = "BOUND", value_parser = parse_overshoot)]
     max_overshoot: Option<OvershootBound>,
-    /// Most honest checks that may be denied; one key may lose ten times this part [default: 0.5%,
+    /// Most legitimate checks that may be denied; one key may lose ten times this part [default: 0.5%,
     /// and no bound under faults other than --slow]
     #[arg(long, value_name = "PERCENT", value_parser = parse_percent)]
     max_denied: Option<u32>,

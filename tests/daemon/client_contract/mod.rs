@@ -1,7 +1,7 @@
 //! The contract of docs/connect/clients.md, which every client must keep against real nodes.
 //!
 //! An [`Adapter`] drives one client with JSON. `rust.rs` has those of the Rust clients, and
-//! `clients/languages.rs` starts the programs that do the same for Python, Node and Go.
+//! `integrations/languages.rs` starts the programs that do the same for Python, Node and Go.
 //! clients/conformance tests those three against a node that misbehaves on demand.
 //!
 //! | message | JSON |

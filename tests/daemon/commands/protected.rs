@@ -153,7 +153,7 @@ fn a_load_test_takes_a_protected_node_or_its_file() {
     for nodes in ["--members 1", &format!("--nodes {https} --token-file admin --yes")] {
         let ended =
             command(&node, "", &format!("bench --config cluster.toml --duration 1s {nodes}"));
-        assert!(ended.stdout.contains("honest checks"), "{ended:?}");
+        assert!(ended.stdout.contains("legitimate checks"), "{ended:?}");
     }
 }
 

@@ -1,4 +1,4 @@
-//! `GET /v1/request`, without a gateway. `clients/policy` sends odd requests through real ones.
+//! `GET /v1/request`, without a gateway. `integrations/policy` sends odd requests through real ones.
 
 use testkit::time::PATIENCE;
 use testkit::{Config, Node, Response};

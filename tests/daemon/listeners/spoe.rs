@@ -1,4 +1,4 @@
-//! The agent for HAProxy's SPOE, with a plain client. `clients/haproxy` runs HAProxy itself.
+//! The agent for HAProxy's SPOE, with a plain client. `integrations/haproxy` runs HAProxy itself.
 
 use std::os::unix::net::UnixStream;
 

@@ -95,7 +95,7 @@ pub(crate) fn takeover_warning(cluster: &ClusterConfig) -> Option<String> {
     match cluster.expected_members()? {
         2 if is_pair(cluster) && isolated > forget_after => Some(format!(
             "if the host of this pair whose name sorts first dies, the other keeps half of each \
-             limit, or follows `when_isolated`, for {}; drop `forget_isolated_after`, if a cut \
+             limit, or follows `when_isolated`, for {}; drop `forget_isolated_after`, if a partition \
              that lasts longer than {} may admit twice the limit",
             show(isolated),
             show(forget_after),

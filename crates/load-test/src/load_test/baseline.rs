@@ -72,7 +72,9 @@ fn why_lenient(
     }
     match Promise::of_fleet(recording, rule) {
         Some(Promise { price: 1.., setting, .. }) => {
-            format!("it includes the price of `{setting}`; do without that, or {bound}")
+            format!(
+                "it includes the overshoot that `{setting}` allows; do without that, or {bound}"
+            )
         }
         _ => format!("an attack can gain that much; {bound}"),
     }

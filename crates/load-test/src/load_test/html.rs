@@ -83,7 +83,7 @@ impl Verdict {
             each(value).into_iter().scan(0.0, add).collect()
         };
         let checks = [
-            ("needless", "honest, but denied", per_s(|it| it.honest_denied as f64)),
+            ("needless", "legitimate, but denied", per_s(|it| it.honest_denied as f64)),
             ("admitted", "admitted", per_s(|it| it.admitted as f64)),
             ("denied", "denied", per_s(|it| it.denied as f64)),
         ];

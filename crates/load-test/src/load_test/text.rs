@@ -24,7 +24,7 @@ const NOT_SHOWN: &str = "not shown";
 const LEGEND: [&str; 6] = [
     "`overshoot` is the most that one key got above its limit in this run.",
     "`lasting` is the part that a node's admissions or waits still ignored when it had to know of it.",
-    "An `exact limiter` is one central counter. An `honest` check comes from a key within its limit.",
+    "An `exact limiter` is one central counter. A `legitimate` check comes from a key within its limit.",
     "`flooded` counts the keys that asked for more than their limit.",
     "A `threshold` is the highest figure with which a limit passes this test.",
     "`in theory` is no result of this run, but the worst case that `rlnode explain` gives.",
@@ -203,7 +203,7 @@ impl RuleVerdict {
             },
         );
         format!(
-            "`{}` ({}): {worst}; {} of {} honest checks were denied",
+            "`{}` ({}): {worst}; {} of {} legitimate checks were denied",
             self.name,
             self.description(),
             grouped(honest_denied),
@@ -216,7 +216,7 @@ impl RuleVerdict {
         let denials = |label, is_bad, denied, honest: u64, bound: Option<f64>| {
             let part = figure(percent(denied, honest.max(1)));
             let text =
-                format!("{} of {} honest checks ({part} %)", grouped(denied), grouped(honest));
+                format!("{} of {} legitimate checks ({part} %)", grouped(denied), grouped(honest));
             finding(label, is_bad, text, bound.map(|it| format!("{} %", figure(it))))
         };
         let latency =
@@ -253,7 +253,7 @@ impl RuleVerdict {
             findings.push(finding(
                 "blocked",
                 self.exceeded.contains(&Measure::NeedlessBlocks),
-                count(grouped(lockout.honest_keys_blocked), "honest key"),
+                count(grouped(lockout.honest_keys_blocked), "legitimate key"),
                 bounds.lockout.map(|it| grouped(it.honest_keys_blocked)),
             ));
         }

@@ -287,12 +287,12 @@ impl RuleVerdict {
             ))
         } else if is_spoiled(&self.figures) {
             Some(format!(
-                "this machine sent checks so unevenly that honest callers exceeded `{name}`; \
+                "this machine sent checks so unevenly that legitimate callers exceeded `{name}`; \
                  {ON_STALLS}"
             ))
         } else if is_crowded_out(&self.figures) {
             Some(format!(
-                "other limits left `{name}` no honest check, so its denials are untested; choose \
+                "other limits left `{name}` no legitimate check, so its denials are untested; choose \
                  limits with --limit, or raise --duration"
             ))
         } else {

@@ -86,7 +86,7 @@ fn notice(cause: Cause) -> String {
     };
     format!(
         "some requests of the last hour were denied only as {denied}; `rlnode status` on the host \
-         shows the latest; if they are honest, {remedy}"
+         shows the latest; if they are legitimate, {remedy}"
     )
 }
 

@@ -79,7 +79,7 @@ fn a_limit_that_is_not_shown_leaves_the_others_their_verdict() {
         judged(&Recording { max_wait_us: Some(0), ..answered(local_test(&limits), &limits, 1) });
     assert_eq!(verdict.outcome, Outcome::Holds, "{verdict}");
     assert_eq!(verdict.summary(), "1 of 2 limits held, but unconnected nodes would pass `a` too");
-    assert!(verdict.to_string().contains("the price of `when_late`"), "{verdict}");
+    assert!(verdict.to_string().contains("that `when_late` allows"), "{verdict}");
 }
 
 #[test]

@@ -512,7 +512,7 @@ fn a_crowd_does_not_hide_a_starved_key() {
     for words in [
         "FAILS: ",
         "(0.47 %); threshold 0.5 %",
-        "worst key  40 of 480 honest checks (8.33 %); ABOVE",
+        "worst key  40 of 480 legitimate checks (8.33 %); ABOVE",
     ] {
         assert!(text.contains(words), "{text}");
     }

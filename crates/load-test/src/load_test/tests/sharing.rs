@@ -228,7 +228,7 @@ fn a_limit_that_forgets_usage_before_it_settles_is_not_shown_to_hold() {
     recording.cluster.sync_interval_ms = 500;
     let verdict = judged(&recording);
     assert_eq!(verdict.outcome, Outcome::Inconclusive, "{verdict}");
-    assert!(verdict.to_string().contains("the price of `overdraft`"), "{verdict}");
+    assert!(verdict.to_string().contains("that `overdraft` allows"), "{verdict}");
 }
 
 #[test]

@@ -56,10 +56,10 @@ fn remedy(plan: &Plan, rule: &Rule) -> String {
         }
         _ => {
             "let its callers wait longer, or raise its `overdraft` if that is below the burst, and then \
-             write `when_late` too if it was fitted"
+             write `when_late` too, or it defaults to `deny`"
         }
     };
-    format!("if those keys are honest, {change}; `rlnode explain` then states the price")
+    format!("if those keys are legitimate, {change}; `rlnode explain` then shows the worst case")
 }
 
 #[cfg(test)]

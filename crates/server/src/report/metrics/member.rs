@@ -329,7 +329,7 @@ fn encode_shares(encoder: &mut DescriptorEncoder<'_>, member: &MemberReport) -> 
         ),
         (
             "rlnode_cluster_gap",
-            "1 if the node lacks usage that found no room",
+            "1 if the node lacks usage, because of full memory or damaged storage",
             member.status.cluster.has_gap.into(),
         ),
         (
