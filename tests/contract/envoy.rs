@@ -208,7 +208,8 @@ impl Call {
         let (answer, mut body) =
             client.send_request(request.body(()).expect("a request"), false)?;
         let length = u32::try_from(message.len()).expect("short").to_be_bytes();
-        body.send_data(Bytes::from([&[0][..], &length, &message].concat()), true)?;
+        // A refusal may close the stream before the message has left. The answer reports any failure.
+        let _ = body.send_data(Bytes::from([&[0][..], &length, &message].concat()), true);
         let (head, mut body) = answer.await?.into_parts();
         let mut message = Vec::new();
         while let Some(data) = body.data().await {

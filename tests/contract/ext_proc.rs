@@ -81,7 +81,8 @@ impl Stream {
         let mut client = client.ready().await?;
         let (answer, mut sender) =
             client.send_request(request.body(()).expect("a request"), false)?;
-        sender.send_data(self.to_bytes(), true)?;
+        // A refusal may close the stream before the message has left. The answer reports any failure.
+        let _ = sender.send_data(self.to_bytes(), true);
         let (head, mut body) = answer.await?.into_parts();
         let mut replies = Vec::new();
         while let Some(data) = body.data().await {

@@ -500,7 +500,8 @@ async fn unary(
 ) -> Result<Vec<u8>, Failure> {
     let mut requests = requests.ready().await.map_err(Failure::unsent)?;
     let (answer, mut sending) = requests.send_request(request, false).map_err(Failure::unsent)?;
-    sending.send_data(body, true).map_err(Failure::from_stream_error)?;
+    // A refusal may close the stream before the message has left. The answer reports any failure.
+    let _ = sending.send_data(body, true);
     let answer = answer.await.map_err(Failure::from_stream_error)?;
     status_of(answer.headers())?;
     let mut body = answer.into_body();
