@@ -137,7 +137,7 @@ fn limits(variant: Variant, rate: Rate) -> Option<Vec<Limit>> {
             let window = limiter::Window::Period(rate.period_ns);
             vec![Limit::new("l0", Quota::FixedWindow { limit: rate.count, window })]
         }
-        GovernorString | GovernorTuned | Rateguard => return None,
+        GovernorString | GovernorTuned => return None,
     })
 }
 
