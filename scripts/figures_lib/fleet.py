@@ -4,9 +4,9 @@ from .page import Section
 
 BUSY = "rlbench busy --redis-server redis-server"
 BUSY_COMMANDS = [
-    # Two CPUs carry the balanced limits of 16 members only under a lighter load.
-    f"{BUSY} --members 16 --rate 30",
-    f"{BUSY} --members 16 --rate 1000 --limits default --no-flood",
+    # Two CPUs carry 16 members that wait for each other only under a light load.
+    f"{BUSY} --members 16 --rate 30 --limits default,login-guide",
+    f"{BUSY} --members 16 --rate 1000 --limits login-guide --no-flood",
 ]
 SIZING = "rlbench sync --duration 3s"
 # With the default keys, a fast machine would reach their limit before its ceiling.
@@ -26,7 +26,9 @@ SECTIONS = [
         "Busy hosts",
         """Real members get single checks from legitimate clients: a third each of first
         logins (`5/15m`), pages of four calls (`10/s`) and pages of six (`100/min`).
-        The limits have the default settings, or `overdraft = 0` in the `balanced` rows.
+        By default, the login has no overdraft on 16 members, so it waits for peers
+        that here share two CPUs. `login-guide` gives it the `overdraft = 1` that
+        [its guide](../guide/login.md#the-overdraft-of-a-login) recommends.
         Throttled members stop for 30 ms of every 100. CPU time is that of all members
         together, including their idle use. In a separate phase, one key of each limit
         floods all members for 12 s. `overdrafts` is the sum of the overdrafts of all

@@ -27,10 +27,11 @@ use crate::traffic::playback::{self, FrameRecord, RequestNames, ScheduledFrame};
 
 /// Each gets a third of the legitimate checks. A key's number selects its limit, by its remainder.
 const MIX: [MixedLimit; 3] = [
-    MixedLimit { rate: "5/15m", calls: 1 },
+    MixedLimit { rate: LOGIN_RATE, calls: 1 },
     MixedLimit { rate: "10/s", calls: 4 },
     MixedLimit { rate: "100/min", calls: 6 },
 ];
+const LOGIN_RATE: &str = "5/15m";
 /// The calls of a page are this far apart, so that no client or server can batch them.
 const CALL_GAP_NS: u64 = 2 * NS_PER_MS;
 /// The quiet time in which a new cluster finishes its start.
@@ -80,6 +81,8 @@ pub(crate) struct BusyOptions {
 enum LimitKind {
     /// With the default `overdraft` and `when_late`
     Default,
+    /// The same, but the login has `overdraft = 1`, as its guide recommends
+    LoginGuide,
     /// With `overdraft = 0`
     Balanced,
 }
@@ -242,15 +245,22 @@ impl LimitKind {
     fn as_str(self) -> &'static str {
         match self {
             Self::Default => "default",
+            Self::LoginGuide => "login-guide",
             Self::Balanced => "balanced",
         }
     }
 }
 
 impl MixedLimit {
-    /// The default `overdraft` and `when_late` of this rate. The file must spell them out, because
-    /// the node would take the endpoint that selects the limit for that of a login.
-    fn default_settings(&self, members: usize) -> (u32, &'static str) {
+    /// The `overdraft` and `when_late` of this limit. The file must spell out even the defaults,
+    /// because the node would take the endpoint that selects the limit for that of a login.
+    fn settings(&self, kind: LimitKind, members: usize) -> (u32, &'static str) {
+        if kind == LimitKind::Balanced {
+            return (0, "deny");
+        }
+        if kind == LimitKind::LoginGuide && self.rate == LOGIN_RATE {
+            return (1, "deny");
+        }
         let rate = config::parse_rate(self.rate).expect("the mix has valid rates");
         let quota = Quota::TokenBucket { rate, burst: rate.count };
         let leeway = limiter::internals::QuotaFit::new(members).leeway(&quota, None);
@@ -262,15 +272,11 @@ impl MixedLimit {
 
     fn to_toml(&self, index: usize, kind: LimitKind, members: usize) -> String {
         let rate = self.rate;
-        let (overdraft, when_late) = self.default_settings(members);
-        let limit =
-            format!("[[limit]]\nname = 'l{index}'\nendpoint = '/{index}'\nrate = '{rate}'\n");
-        match kind {
-            LimitKind::Default => {
-                format!("{limit}overdraft = {overdraft}\nwhen_late = '{when_late}'\n")
-            }
-            LimitKind::Balanced => format!("{limit}overdraft = 0\n"),
-        }
+        let (overdraft, when_late) = self.settings(kind, members);
+        format!(
+            "[[limit]]\nname = 'l{index}'\nendpoint = '/{index}'\nrate = '{rate}'\n\
+             overdraft = {overdraft}\nwhen_late = '{when_late}'\n"
+        )
     }
 }
 
@@ -288,8 +294,7 @@ impl FloodRun {
             let own = || frames.iter().zip(seen).filter(|(it, _)| it.key == key).map(|(_, it)| it);
             let decided = own().filter(|it| it.answered.allowed + it.answered.denied > 0);
             let passed = decided.filter_map(|it| it.sent_ns).filter(|ns| exact.try_spend(*ns, 1));
-            let overdraft =
-                if kind == LimitKind::Default { limit.default_settings(members).0 } else { 0 };
+            let (overdraft, _) = limit.settings(kind, members);
             Self {
                 members,
                 limits: kind.as_str(),
@@ -346,21 +351,21 @@ fn play(
     playback::run(frames, targets, &names, started_ns)
 }
 
-/// Judges the worst run of the default limits, by each goal that has a run.
+/// Judges the worst run of the limits that are not balanced, by each goal that has a run.
 fn goals(honest: &[HonestRun], floods: &[FloodRun]) -> Vec<GoalResult> {
-    let default = LimitKind::Default.as_str();
+    let balanced = LimitKind::Balanced.as_str();
     let worst = |figure: fn(&HonestRun, NodeFigures) -> f64| {
-        let runs = honest.iter().filter(|it| it.limits == default);
+        let runs = honest.iter().filter(|it| it.limits != balanced);
         runs.filter_map(|it| Some(figure(it, it.nodes?))).reduce(f64::max)
     };
-    let floods = floods.iter().filter(|it| it.limits == default);
+    let floods = floods.iter().filter(|it| it.limits != balanced);
     let flood = floods.map(|it| it.admitted.saturating_sub(it.overdrafts) as f64 / it.exact as f64);
     let denied = worst(|it, _| it.denied_percent + it.undecided_percent);
     let goals = [
-        ("default: legitimate checks that waited, %", worst(|_, it| it.deferred_percent), 0.1),
-        ("default: legitimate checks that were denied or undecided, %", denied, 0.1),
-        ("default: batches/s of a member", worst(|_, it| it.batches_per_s), 6.5),
-        ("default: a flood, less the overdrafts / an exact limiter", flood.reduce(f64::max), 1.05),
+        ("legitimate checks that waited, %", worst(|_, it| it.deferred_percent), 0.1),
+        ("legitimate checks that were denied or undecided, %", denied, 0.1),
+        ("batches/s of a member", worst(|_, it| it.batches_per_s), 6.5),
+        ("a flood, less the overdrafts / an exact limiter", flood.reduce(f64::max), 1.05),
     ];
     let judge = |(what, measured, goal): (_, Option<f64>, _)| {
         measured.map(|measured| GoalResult::at_most(what, measured, goal))
@@ -416,7 +421,7 @@ mod tests {
 
     #[test]
     fn the_default_limits_follow_the_fleet() {
-        let settings = |members| MIX.map(|limit| limit.default_settings(members));
+        let settings = |members| MIX.map(|limit| limit.settings(LimitKind::Default, members));
         assert_eq!(settings(3), [(1, "deny"), (8, "allow"), (8, "allow")]);
         assert_eq!(settings(16), [(0, "deny"), (8, "allow"), (6, "allow")]);
     }
@@ -440,7 +445,7 @@ mod tests {
     }
 
     #[test]
-    fn only_default_limits_are_judged() {
+    fn balanced_limits_are_not_judged() {
         let run = |limits, denied_percent| HonestRun {
             limits,
             denied_percent,
