@@ -1,7 +1,7 @@
 """Measures rlnode and writes docs/internals/figures.md.
 
 Needs `dist` binaries, the programs that rlbench/README.md lists, and a quiet Linux
-machine. The sections of the page take about fourteen minutes. One without stored
+machine. The sections of the page take about seventeen minutes. One without stored
 results keeps its text. The section `build` is measured only if named, and is printed.
 Exits with 1 if the page lacks a required measurement. If any run is broken, it exits
 with 1 and leaves the page as it is.
