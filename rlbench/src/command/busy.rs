@@ -108,7 +108,7 @@ pub(crate) struct BusyReport {
 #[derive(Debug, Default, Serialize)]
 struct HonestRun {
     members: usize,
-    /// `default`, `balanced` or `Redis script`.
+    /// The kind of limits, or `Redis script`.
     limits: &'static str,
     is_throttled: bool,
     /// Of all members together.
