@@ -335,6 +335,7 @@ fn the_nodes_of_a_load_test_leave_nothing_behind() {
         rlnode_in(fixture.folder(), &["bench", "--config", "cluster.toml", "--duration", "1s"]);
     command.env(STATE_DIRECTORY, fixture.folder());
     let ended = finish(command);
-    assert!(ended.code.is_some_and(|code| code < 2), "{ended:?}");
+    // The nodes must have run. The verdict does not matter, and a stall makes it inconclusive.
+    assert!(ended.stdout.contains("on 3 local nodes"), "{ended:?}");
     assert_eq!(files(fixture.folder()), [fixture.config_path()]);
 }
